@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/skep-project/skep/agent/network/firewall"
+	"github.com/skep-project/skep/agent/network/hostfirewall"
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/internal/hostreport"
@@ -16,27 +16,27 @@ import (
 // checkFirewallPorts lists the ports between nodes that a firewall closes or restricts. They never become a fault of the node, because
 // a swarm of one node does not need them, and in a larger swarm the managers report the nodes that cannot be reached.
 func checkFirewallPorts(ctx context.Context, h Host) ([]hostreport.Result, error) {
-	return h.firewallPortResults(func(ports []firewall.Port) ([]firewall.Problem, error) {
-		problems, err := firewall.Problems(ctx, h.Address, ports)
-		return slices.DeleteFunc(problems, func(p firewall.Problem) bool { return len(p.Ports) == 0 }), err
+	return h.firewallPortResults(func(ports []hostfirewall.Port) ([]hostfirewall.Problem, error) {
+		problems, err := hostfirewall.Problems(ctx, h.Address, ports)
+		return slices.DeleteFunc(problems, func(p hostfirewall.Problem) bool { return len(p.Ports) == 0 }), err
 	})
 }
 
 // firewallPortResults returns the results for a firewall that has the problems of problemsOf. A command opens a port of the data path
 // only if the swarm has that port, or if the result says that the port is a guess.
-func (h Host) firewallPortResults(problemsOf func([]firewall.Port) ([]firewall.Problem, error)) ([]hostreport.Result, error) {
-	var ports, dataPorts []firewall.Port
+func (h Host) firewallPortResults(problemsOf func([]hostfirewall.Port) ([]hostfirewall.Problem, error)) ([]hostreport.Result, error) {
+	var ports, dataPorts []hostfirewall.Port
 	if !h.IsWorker {
-		ports = append(ports, firewall.Port{Protocol: "tcp", Number: cmp.Or(h.ManagerPort, defaultManagerPort)})
+		ports = append(ports, hostfirewall.Port{Protocol: "tcp", Number: cmp.Or(h.ManagerPort, defaultManagerPort)})
 	}
 	numbers, isKnown := h.dataPorts()
 	for _, number := range numbers {
-		dataPorts = append(dataPorts, firewall.Port{Protocol: "udp", Number: number})
+		dataPorts = append(dataPorts, hostfirewall.Port{Protocol: "udp", Number: number})
 	}
 	if len(dataPorts) == 1 {
 		ports = append(ports, dataPorts[0])
 	}
-	problems, err := problemsOf(append(ports, firewall.Port{Protocol: "tcp", Number: volume.MovePort}))
+	problems, err := problemsOf(append(ports, hostfirewall.Port{Protocol: "tcp", Number: volume.MovePort}))
 	for i, p := range problems {
 		if !isKnown && slices.Contains(p.Ports, dataPorts[0]) {
 			problems[i].Text += `; for a swarm without encryption or with another UDP port, run "ctl host check --data-path-port PORT" instead`
@@ -47,7 +47,7 @@ func (h Host) firewallPortResults(problemsOf func([]firewall.Port) ([]firewall.P
 	}
 	ofData, err := problemsOf(dataPorts)
 	for _, p := range ofData {
-		if p.Kind == firewall.ClosedPorts && len(p.Ports) == len(dataPorts) { // an open one is probably that of the swarm
+		if p.Kind == hostfirewall.ClosedPorts && len(p.Ports) == len(dataPorts) { // an open one is probably that of the swarm
 			p.Text += "; " + defaultDataPorts + `, and "ctl host check --worker --data-path-port PORT" prints the command that opens it`
 			p.Fix = ""
 			problems = append(problems, p)
@@ -58,20 +58,20 @@ func (h Host) firewallPortResults(problemsOf func([]firewall.Port) ([]firewall.P
 
 // checkFirewall lists the rules that block containers, and those that do not protect published ports.
 func checkFirewall(ctx context.Context, h Host) ([]hostreport.Result, error) {
-	problems, err := firewall.Problems(ctx, h.Address, nil)
+	problems, err := hostfirewall.Problems(ctx, h.Address, nil)
 	return firewallResults(problems), err
 }
 
-func firewallResults(problems []firewall.Problem) (results []hostreport.Result) {
+func firewallResults(problems []hostfirewall.Problem) (results []hostreport.Result) {
 	for _, p := range problems {
 		switch p.Kind {
-		case firewall.ClosedPorts:
+		case hostfirewall.ClosedPorts:
 			results = append(results, limited("connections from other nodes", p.Text, p.Fix))
-		case firewall.RestrictedPorts:
+		case hostfirewall.RestrictedPorts:
 			results = append(results, limited("connections from some machines", p.Text, p.Fix))
-		case firewall.RuleDoesNotHold:
+		case hostfirewall.RuleDoesNotHold:
 			results = append(results, limited("a rule of the firewall", p.Text, p.Fix))
-		case firewall.ContainersBlocked:
+		case hostfirewall.ContainersBlocked:
 			results = append(results, broken(p.Text, p.Fix))
 		}
 	}

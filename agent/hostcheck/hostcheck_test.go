@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/skep-project/skep/agent/network/firewall"
+	"github.com/skep-project/skep/agent/network/hostfirewall"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/testenv"
 )
@@ -197,7 +197,7 @@ func TestTheDataPortIsThatOfTheSwarmOrTheRouterOrElseADefault(t *testing.T) {
 }
 
 func TestOnlyAFirewallThatBlocksContainersDoesNotWork(t *testing.T) {
-	results := firewallResults([]firewall.Problem{{Kind: firewall.ClosedPorts}, {Kind: firewall.ContainersBlocked}, {Kind: firewall.RuleDoesNotHold}, {Kind: firewall.RestrictedPorts}})
+	results := firewallResults([]hostfirewall.Problem{{Kind: hostfirewall.ClosedPorts}, {Kind: hostfirewall.ContainersBlocked}, {Kind: hostfirewall.RuleDoesNotHold}, {Kind: hostfirewall.RestrictedPorts}})
 	for i, want := range []string{"works without connections", "does not work", "works without a rule", "works without connections from some"} {
 		wantResult(t, results[i], want)
 	}
@@ -218,9 +218,9 @@ func TestTheFixOpensOnlyPortsThatTheHostNeeds(t *testing.T) {
 		{Host{IsWorker: true}, 4789, []string{"[7946/tcp]"}},
 	} {
 		tt.host.root = t.TempDir()
-		results, err := tt.host.firewallPortResults(func(ports []firewall.Port) ([]firewall.Problem, error) {
-			closed := slices.DeleteFunc(slices.Clone(ports), func(p firewall.Port) bool { return p.Number == tt.open })
-			return []firewall.Problem{{Kind: firewall.ClosedPorts, Fix: fmt.Sprint(closed), Ports: closed}}, nil
+		results, err := tt.host.firewallPortResults(func(ports []hostfirewall.Port) ([]hostfirewall.Problem, error) {
+			closed := slices.DeleteFunc(slices.Clone(ports), func(p hostfirewall.Port) bool { return p.Number == tt.open })
+			return []hostfirewall.Problem{{Kind: hostfirewall.ClosedPorts, Fix: fmt.Sprint(closed), Ports: closed}}, nil
 		})
 		var got []string
 		for _, r := range results {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewall"
+	"github.com/skep-project/skep/agent/network/hostfirewall"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -35,7 +35,7 @@ type Monitor struct {
 	log      *slog.Logger
 	// tried has a channel for each check. Run closes it when the check has its first result.
 	tried []chan struct{}
-	// denyingInput is firewall.DenyingInput, except in tests.
+	// denyingInput is hostfirewall.DenyingInput, except in tests.
 	denyingInput func(context.Context) (string, error)
 
 	mu            sync.Mutex            // guards the fields below, and orders the calls of onChange
@@ -46,7 +46,7 @@ type Monitor struct {
 // NewMonitor returns a monitor that calls onChange whenever a check gets another result. onChange must not block.
 func NewMonitor(h Host, onChange func(Findings), log *slog.Logger) *Monitor {
 	m := newMonitor(h, checks, onChange, log)
-	m.denyingInput = firewall.DenyingInput
+	m.denyingInput = hostfirewall.DenyingInput
 	return m
 }
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/internal/wait"
 )

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
 	"github.com/skep-project/skep/agent/network/networktest"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )

@@ -21,7 +21,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"

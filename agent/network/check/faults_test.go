@@ -11,6 +11,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/networktest"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -96,13 +97,13 @@ func TestEachDifferenceOfTheKernelIsAFault(t *testing.T) {
 		{func(have *Observation) { have.PortTaken = true },
 			"the process that encrypts the packets to other nodes does not run, and UDP port 51820 is in use: " + PortHint},
 		{func(have *Observation) {
-			have.Firewalls.Findings = []nftables.Finding{{Chain: nftables.Chain{Family: "ip", Table: "filter", Name: "FORWARD"}, Problem: nftables.DropsByPolicy}}
+			have.Firewalls.Findings = []foreign.Finding{{Chain: foreign.Chain{Family: "ip", Table: "filter", Name: "FORWARD"}, Problem: foreign.DropsByPolicy}}
 		},
 			"the host drops forwarded packets: chain FORWARD of table ip filter has the policy drop"},
 		{func(have *Observation) {
-			have.Firewalls.Findings = []nftables.Finding{
-				{Chain: nftables.Chain{Name: "FORWARD", Legacy: "iptables-legacy"}, Problem: nftables.RefusesByLastRule},
-				{Chain: nftables.Chain{Name: "FORWARD", Legacy: "ip6tables-legacy"}, Problem: nftables.Unreadable, Err: exec.ErrNotFound},
+			have.Firewalls.Findings = []foreign.Finding{
+				{Chain: foreign.Chain{Name: "FORWARD", Legacy: "iptables-legacy"}, Problem: foreign.RefusesByLastRule},
+				{Chain: foreign.Chain{Name: "FORWARD", Legacy: "ip6tables-legacy"}, Problem: foreign.Unreadable, Err: exec.ErrNotFound},
 			}
 		}, "the host refuses forwarded packets: the last rule of chain FORWARD of iptables-legacy" +
 			"\nthe host has rules of legacy iptables, which may refuse forwarded packets, but no program ip6tables-legacy to read them: install the package iptables"},
@@ -166,12 +167,12 @@ func TestProblemsOfOtherFirewallsAreNamed(t *testing.T) {
 			"a rule in chain FORWARD of table ip filter does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule"},
 		{"another hook", `table ip filter { chain INPUT { type filter hook input priority 0; policy drop; }; }`, ""},
 	} {
-		var report nftables.Report
+		var report foreign.Report
 		must(t, k.Do(func() (err error) {
 			if err := networktest.Nft(t.Context(), "flush ruleset\n"+tt.table); err != nil {
 				return err
 			}
-			report, err = nftables.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(t.Context())
+			report, err = foreign.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(t.Context())
 			return err
 		}))
 		var texts []string

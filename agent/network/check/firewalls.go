@@ -3,12 +3,12 @@ package check
 import (
 	"fmt"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 )
 
 // refusalFaults returns why the firewalls of other programs refuse all packets of containers.
-func refusalFaults(findings []nftables.Finding) (faults []fault) {
+func refusalFaults(findings []foreign.Finding) (faults []fault) {
 	for _, f := range findings {
 		if !isBypass(f) {
 			faults = append(faults, fault{text: f.Describe(), outside: true, ipv6: f.Chain.Family == "ip6"})
@@ -19,7 +19,7 @@ func refusalFaults(findings []nftables.Finding) (faults []fault) {
 
 // bypassFaults returns the rules of other firewalls that do not block what the operator expects. They are no reason why a
 // connection fails.
-func bypassFaults(findings []nftables.Finding) (faults []fault) {
+func bypassFaults(findings []foreign.Finding) (faults []fault) {
 	for _, f := range findings {
 		if isBypass(f) {
 			faults = append(faults, fault{text: f.Describe(), outside: true})
@@ -28,13 +28,13 @@ func bypassFaults(findings []nftables.Finding) (faults []fault) {
 	return faults
 }
 
-func isBypass(f nftables.Finding) bool {
-	return f.Problem == nftables.RulesSkipped || f.Problem == nftables.RuleAfterCatchAll
+func isBypass(f foreign.Finding) bool {
+	return f.Problem == foreign.RulesSkipped || f.Problem == foreign.RuleAfterCatchAll
 }
 
 // uncheckedRules returns what the check cannot know about the firewalls: whether they block what the operator wants to block.
-func uncheckedRules(report nftables.Report, servesPorts bool) (parts []string) {
-	add := func(format string, chains []nftables.Chain) {
+func uncheckedRules(report foreign.Report, servesPorts bool) (parts []string) {
+	add := func(format string, chains []foreign.Chain) {
 		var names []string
 		for _, c := range chains {
 			names = append(names, c.String())

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/state"
 )
 
@@ -46,11 +46,11 @@ func TestAChosenZoneAndASlowFirewalldAreNotChecked(t *testing.T) {
 
 func TestPreroutingRulesAreNotCheckedOnANodeWithPorts(t *testing.T) {
 	t.Parallel()
-	report := nftables.Report{Prerouting: []nftables.Chain{{Family: "inet", Table: "own", Name: "early"}}}
+	report := foreign.Report{Prerouting: []foreign.Chain{{Family: "inet", Table: "own", Name: "early"}}}
 	if got := uncheckedRules(report, true); len(got) != 1 || !strings.Contains(got[0], "chain early of table inet own") {
 		t.Errorf("with ports: %q; want the chain", got)
 	}
-	if got := slices.Concat(uncheckedRules(report, false), uncheckedRules(nftables.Report{}, true)); len(got) > 0 {
+	if got := slices.Concat(uncheckedRules(report, false), uncheckedRules(foreign.Report{}, true)); len(got) > 0 {
 		t.Errorf("without ports, or without such a chain: %q; want nothing", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
@@ -38,7 +39,7 @@ type Observation struct {
 	RouterTables, WantRouterTables nftables.Tables
 	HostTables, WantHostTables     nftables.Tables
 	// Firewalls describes how the firewalls of other programs treat the packets of containers.
-	Firewalls  nftables.Report
+	Firewalls  foreign.Report
 	Encryption localv1.LinkEncryption
 	// Handshakes contains the last handshake with each peer; nil if the tunnel does not run.
 	Handshakes map[wgtypes.Key]time.Time

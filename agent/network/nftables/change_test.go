@@ -74,8 +74,8 @@ func TestTablesThatAnotherProgramHasChangedAreNotChangedByNetlink(t *testing.T) 
 	loadTables(t, k, f, first)
 	must(t, f.Change(networktest.Path(k), first, second))
 	must(t, k.Do(func() error { return runNft(t.Context(), "add table ip other") }))
-	if err := f.Change(networktest.Path(k), second, first); !errors.Is(err, errOtherContent) {
-		t.Errorf("after a change by another program: %v; want %v", err, errOtherContent)
+	if err := f.Change(networktest.Path(k), second, first); !errors.Is(err, ErrOtherContent) {
+		t.Errorf("after a change by another program: %v; want %v", err, ErrOtherContent)
 	}
 	loadTables(t, k, f, second)
 	must(t, f.Change(networktest.Path(k), second, first))
@@ -106,8 +106,8 @@ func TestAChangeByNetlinkDoesNotGoToAFormerNamespace(t *testing.T) {
 	must(t, f.Change(path, first, second))
 	must(t, os.Remove(path))
 	link(next)
-	if err := f.Change(path, second, first); !errors.Is(err, errOtherContent) {
-		t.Errorf("change of a namespace without tables: %v; want %v", err, errOtherContent)
+	if err := f.Change(path, second, first); !errors.Is(err, ErrOtherContent) {
+		t.Errorf("change of a namespace without tables: %v; want %v", err, ErrOtherContent)
 	}
 	must(t, former.Do(func() error {
 		if !f.IsCurrent() {

@@ -105,7 +105,7 @@ func parseEvents(packet []byte) (e Event) {
 		if err != nil {
 			return lostEvents
 		}
-		if stringOf(attributes[tableAttribute]) == "skep" {
+		if StringOf(attributes[tableAttribute]) == "skep" {
 			e.Own = true
 		} else {
 			e.Foreign = true

@@ -20,7 +20,7 @@ func subscribeToTwoTables(t *testing.T) (*netns.Namespace, *Subscription) {
 	t.Helper()
 	networktest.NeedKernel(t)
 	host := networktest.NewNamespace(t)
-	run(t, host, twoTables, "nft", "-f", "-")
+	must(t, host.Do(func() error { return networktest.Nft(t.Context(), twoTables) }))
 	s, err := Subscribe(networktest.Path(host))
 	must(t, err)
 	t.Cleanup(s.Close)
@@ -38,7 +38,7 @@ func TestAnEventTellsWhoseRulesHaveChanged(t *testing.T) {
 		"add rule ip skep input drop; delete table inet other": {Own: true, Foreign: true},
 	} {
 		host, s := subscribeToTwoTables(t)
-		run(t, host, commands, "nft", "-f", "-")
+		must(t, host.Do(func() error { return networktest.Nft(t.Context(), commands) }))
 		for got := (Event{}); got != want; { // old kernels send a packet for each object
 			e, err := s.Next()
 			if err != nil || e.Own && !want.Own || e.Foreign && !want.Foreign {
@@ -51,8 +51,8 @@ func TestAnEventTellsWhoseRulesHaveChanged(t *testing.T) {
 
 func TestChangesOfElementsAreNoEvent(t *testing.T) {
 	host, s := subscribeToTwoTables(t)
-	run(t, host, "add element inet other banned { 192.0.2.1 }; add set inet other more { type ipv4_addr; }", "nft", "-f", "-")
-	run(t, host, "flush chain ip skep input", "nft", "-f", "-")
+	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "add element inet other banned { 192.0.2.1 }; add set inet other more { type ipv4_addr; }") }))
+	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "flush chain ip skep input") }))
 	if got, err := s.Next(); got != (Event{Own: true}) {
 		t.Errorf("the first event is %+v, %v; want that of the later change of a chain", got, err)
 	}
@@ -64,7 +64,7 @@ func TestLostEventsCountAsAChangeOfAllTables(t *testing.T) {
 	for i := range 30_000 { // their events have megabytes
 		many = append(many, fmt.Sprintf("10.0.%d.%d", i/256, i%256))
 	}
-	run(t, host, "add element inet other banned { "+strings.Join(many, ", ")+" }", "nft", "-f", "-")
+	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "add element inet other banned { "+strings.Join(many, ", ")+" }") }))
 	if got, err := s.Next(); got != lostEvents {
 		t.Errorf("got %+v, %v; want %+v", got, err, lostEvents)
 	}
@@ -91,9 +91,9 @@ func TestHandlesChangeOnlyWithTheOwnRules(t *testing.T) {
 		"add element inet other banned { 192.0.2.1 }":  false,
 		"delete table inet other; add table ip filter": false,
 	} {
-		run(t, host, "flush ruleset\n"+twoTables, "nft", "-f", "-")
+		must(t, host.Do(func() error { return networktest.Nft(t.Context(), "flush ruleset\n"+twoTables) }))
 		before := read()
-		run(t, host, commands, "nft", "-f", "-")
+		must(t, host.Do(func() error { return networktest.Nft(t.Context(), commands) }))
 		if got := read() != before; got != want || before.IsZero() {
 			t.Errorf("%s: the handles have changed: %v, want %v; there were none: %v", commands, got, want, before.IsZero())
 		}

@@ -24,14 +24,14 @@ func (h Handles) IsZero() bool { return h.rules == "" }
 // ReadHandles returns the handles in the thread's namespace. The cost does not depend on the size of other programs' tables.
 func ReadHandles() (h Handles, err error) {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		tables, tablesErr := askNftables(family, unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, unix.NLM_F_DUMP)
-		rules, rulesErr := askNftables(family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
+		tables, tablesErr := Ask(family, unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, unix.NLM_F_DUMP)
+		rules, rulesErr := Ask(family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
 			nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated("skep")))
 		if err := errors.Join(tablesErr, rulesErr); err != nil {
 			return Handles{}, fmt.Errorf("read the rules of nftables: %w", err)
 		}
 		for _, t := range tables {
-			if stringOf(t[unix.NFTA_TABLE_NAME]) == "skep" {
+			if StringOf(t[unix.NFTA_TABLE_NAME]) == "skep" {
 				h.tables += string(t[tableHandle])
 			}
 		}

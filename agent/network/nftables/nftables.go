@@ -1,10 +1,8 @@
-// Package nftables brings the planned tables "skep" into the kernel, and lets packets pass the firewalls of other programs.
+// Package nftables brings the planned tables "skep" into the kernel.
 //
 // A [Firewall] is the tables of one network namespace. [Firewall.Apply] loads them with the program nft, and
-// [Firewall.Change] changes single elements by netlink. An [Exception] lets the packets of a link pass the default of
-// other programs' firewalls, in nftables and in legacy iptables.
-// [ReadInputFilters] tells which connections to the host those firewalls refuse. [ReadTables] and [ReadCounters] read what the kernel has, and a
-// [Subscription] tells when a program has changed rules.
+// [Firewall.Change] changes single elements by netlink. [ReadTables] and [ReadCounters] read what the kernel has, and a
+// [Subscription] tells when a program has changed rules. Package hostfirewall/foreign uses [Ask] and [Transaction] for the tables of other programs.
 //
 // Package plan decides what the tables contain, and package router when they change. Most functions act on the network
 // namespace of the calling thread, see [netns.Do].
@@ -12,7 +10,6 @@
 // Invariants:
 //   - A change is one transaction for the tables of IPv4 and IPv6.
 //   - Change fails if another program has changed any table since the last change.
-//   - An Exception does not skip a specific rule of another program.
 package nftables
 
 import (
@@ -68,14 +65,14 @@ func (f *Firewall) Generation() uint32 { return f.generation }
 // IsCurrent reports whether no program has changed a table since the last Apply. The caller's
 // thread is in the namespace.
 func (f *Firewall) IsCurrent() bool {
-	now, err := generation()
+	now, err := ReadGeneration()
 	return err == nil && f.loaded != nil && f.generation == now
 }
 
 // ApplyAfter is like Apply. A change by another program since the generation checked counts as one after Apply, so
 // IsCurrent reports it.
 func (f *Firewall) ApplyAfter(ctx context.Context, checked uint32, want ...plan.Ruleset) error {
-	found, err := generation()
+	found, err := ReadGeneration()
 	if err == nil {
 		err = f.Apply(ctx, want...)
 	}
@@ -88,7 +85,7 @@ func (f *Firewall) ApplyAfter(ctx context.Context, checked uint32, want ...plan.
 // Apply makes the tables contain want. A change is one transaction for all of them. The caller's
 // thread is in the namespace.
 func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
-	before, err := generation()
+	before, err := ReadGeneration()
 	if err != nil {
 		return err
 	}
@@ -121,13 +118,13 @@ func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
 func replaceContent(ctx context.Context, want []plan.Ruleset) error {
 	commands := join(want, replaceCommands)
 	for _, r := range want {
-		chains, err := askNftables(familyNumber(r.Family), unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
+		chains, err := Ask(familyNumber(r.Family), unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
 		if err != nil {
 			return err
 		}
 		for _, c := range chains {
-			name := stringOf(c[unix.NFTA_CHAIN_NAME])
-			if stringOf(c[unix.NFTA_CHAIN_TABLE]) == "skep" && isUnplanned(r, name) {
+			name := StringOf(c[unix.NFTA_CHAIN_NAME])
+			if StringOf(c[unix.NFTA_CHAIN_TABLE]) == "skep" && isUnplanned(r, name) {
 				commands += deleteChain(r.Family, name)
 			}
 		}
@@ -179,7 +176,7 @@ func (f *Firewall) Delete(ctx context.Context) error {
 // deleteExisting deletes the table of a family if there is one. For a missing table, nft would fail on a
 // kernel without the family.
 func deleteExisting(ctx context.Context, family string, number uint8) error {
-	tables, err := askNftables(number, unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, unix.NLM_F_DUMP)
+	tables, err := Ask(number, unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, unix.NLM_F_DUMP)
 	if err != nil {
 		return fmt.Errorf("list the nftables tables of family %s: %w", family, err)
 	}
@@ -224,9 +221,9 @@ func hasCrashed(err error) bool {
 	return is && status.Signal() == syscall.SIGSEGV
 }
 
-// generation returns the number of changes to the nftables rules of the thread's namespace.
-func generation() (uint32, error) {
-	answers, err := askNftables(unix.AF_INET, unix.NFT_MSG_GETGEN, unix.NFT_MSG_NEWGEN, 0)
+// ReadGeneration returns the number of changes to the nftables rules of the thread's namespace.
+func ReadGeneration() (uint32, error) {
+	answers, err := Ask(unix.AF_INET, unix.NFT_MSG_GETGEN, unix.NFT_MSG_NEWGEN, 0)
 	if err != nil {
 		return 0, fmt.Errorf("read the generation of nftables: %w", err)
 	}
@@ -238,9 +235,9 @@ func generation() (uint32, error) {
 	return 0, errors.New("read the generation of nftables: the kernel's answer has none")
 }
 
-// askNftables sends a request to nftables in the thread's namespace, and returns the answers of a kind.
+// Ask sends a request to nftables in the thread's namespace, and returns the answers of a kind.
 // family selects the tables.
-func askNftables(family uint8, request, answer, flags int, with ...*nl.RtAttr) ([]netns.Attributes, error) {
+func Ask(family uint8, request, answer, flags int, with ...*nl.RtAttr) ([]netns.Attributes, error) {
 	const subsystem = unix.NFNL_SUBSYS_NFTABLES << 8
 	messages, err := netns.List(func() ([][]byte, error) {
 		r := nl.NewNetlinkRequest(subsystem|request, flags)

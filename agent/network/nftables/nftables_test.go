@@ -151,11 +151,11 @@ func TestChangeOfAPortIsOneSmallTransaction(t *testing.T) {
 		f := Firewall{}
 		for _, ready := range []bool{true, false, true} {
 			last.Ready = ready
-			before, err := generation()
+			before, err := ReadGeneration()
 			if err := errors.Join(err, f.Apply(t.Context(), tables()...)); err != nil {
 				return err
 			}
-			if after, err := generation(); after != before+1 || err != nil {
+			if after, err := ReadGeneration(); after != before+1 || err != nil {
 				return fmt.Errorf("a change of a backend took %d transactions, %w; want 1", after-before, err)
 			}
 		}

@@ -83,7 +83,7 @@ func sortElements(content string) string {
 // namespace.
 func ReadCounters(values map[string]uint64) error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		answers, err := askNftables(family, unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ, unix.NLM_F_DUMP,
+		answers, err := Ask(family, unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ, unix.NLM_F_DUMP,
 			nl.NewRtAttr(unix.NFTA_OBJ_TABLE, nl.ZeroTerminated("skep")), nl.NewRtAttr(unix.NFTA_OBJ_TYPE, nl.BEUint32Attr(unix.NFT_OBJECT_COUNTER)))
 		if err != nil {
 			return fmt.Errorf("read the counters of nftables: %w", err)

@@ -78,11 +78,11 @@ func (s *tableSocket) isIn(path string) bool {
 	return err == nil && os.SameFile(now, s.namespace)
 }
 
-// A transaction contains changes of tables that take effect together.
-type transaction []*nl.NetlinkRequest
+// A Transaction contains changes of tables that take effect together.
+type Transaction []*nl.NetlinkRequest
 
-// add adds a change of a table. family is that of the table.
-func (t *transaction) add(kind, flags int, family uint8, attributes ...*nl.RtAttr) {
+// Add adds a change of a table. family is that of the table.
+func (t *Transaction) Add(kind, flags int, family uint8, attributes ...*nl.RtAttr) {
 	r := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags)
 	r.AddData(&nl.Nfgenmsg{NfgenFamily: family})
 	for _, a := range attributes {
@@ -91,14 +91,24 @@ func (t *transaction) add(kind, flags int, family uint8, attributes ...*nl.RtAtt
 	*t = append(*t, r)
 }
 
-// commit makes the changes, unless the generation of the tables is another one. Then it returns errOtherContent. After an
+// Commit makes the changes in the namespace of the calling thread. It returns ErrOtherContent if the tables have another generation.
+func (t Transaction) Commit(generation uint32) error {
+	var s tableSocket
+	if err := s.open(); err != nil {
+		return err
+	}
+	defer s.close()
+	return s.commit(t, generation)
+}
+
+// commit makes the changes, unless the generation of the tables is another one. Then it returns ErrOtherContent. After an
 // error, the socket must be closed, because it can have more answers.
-func (s *tableSocket) commit(t transaction, generation uint32) error {
+func (s *tableSocket) commit(t Transaction, generation uint32) error {
 	t[len(t)-1].Flags |= unix.NLM_F_ACK // the kernel answers after the commit, and at once only to errors
 	begin := batchLimit(unix.NFNL_MSG_BATCH_BEGIN)
 	begin.AddData(nl.NewRtAttr(unix.NFNL_BATCH_GENID, nl.BEUint32Attr(generation)))
 	var all []byte
-	for _, r := range append(append(transaction{begin}, t...), batchLimit(unix.NFNL_MSG_BATCH_END)) {
+	for _, r := range append(append(Transaction{begin}, t...), batchLimit(unix.NFNL_MSG_BATCH_END)) {
 		all = append(all, r.Serialize()...)
 	}
 	if err := unix.Sendto(int(s.file.Fd()), all, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
@@ -106,7 +116,7 @@ func (s *tableSocket) commit(t transaction, generation uint32) error {
 	}
 	err := s.readAnswer()
 	if errors.Is(err, unix.ERESTART) {
-		return errOtherContent
+		return ErrOtherContent
 	}
 	return err
 }

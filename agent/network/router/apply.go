@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/check"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -166,7 +167,7 @@ func (r *Router) hostHasChanged() bool {
 	}
 	changed := false
 	err := netns.Do(r.cfg.HostNamespace, func() error {
-		changed = !r.hostFirewall.IsCurrent() || nftables.ReadLegacyLayout() != r.legacyLayout
+		changed = !r.hostFirewall.IsCurrent() || foreign.ReadLegacyLayout() != r.legacyLayout
 		for name, want := range r.hostSettings {
 			value, err := netns.Sysctl(name)
 			changed = changed || err != nil || value != want // the link can be gone
@@ -328,4 +329,4 @@ func withoutOtherRouters(o plan.Objects) plan.Objects {
 func (r *Router) TunnelError() error { return r.tunnelErr }
 
 // routerException lets the packets of containers pass.
-var routerException = nftables.Exception{Link: plan.HostLink, Comment: "skep"}
+var routerException = foreign.Exception{Link: plan.HostLink, Comment: "skep"}

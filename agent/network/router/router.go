@@ -36,6 +36,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/skep-project/skep/agent/network/check"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -132,7 +133,7 @@ type Router struct {
 	nextKeys map[wgtypes.Key]none
 	silences overlay.Silences // of the kernel's WireGuard
 	// legacyLayout is the last one that acceptLegacy has checked. legacyErr is why that call has failed, or empty.
-	legacyLayout nftables.LegacyLayout
+	legacyLayout foreign.LegacyLayout
 	legacyErr    string
 	// listeners contains those of the last logListeners, which was at listenersLogged.
 	listeners       map[check.Listener]none

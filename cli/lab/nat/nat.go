@@ -22,8 +22,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/internal/durable"
 )
 
@@ -45,8 +45,8 @@ type record struct {
 	Links []string `json:"links"`
 }
 
-func (r record) exception() nftables.Exception {
-	return nftables.Exception{Link: r.Bridge, Comment: r.Name}
+func (r record) exception() foreign.Exception {
+	return foreign.Exception{Link: r.Bridge, Comment: r.Name}
 }
 
 func (r record) link() firewalld.Link {

@@ -15,20 +15,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewall"
+	"github.com/skep-project/skep/agent/network/hostfirewall"
 	"github.com/skep-project/skep/integration/internal/cluster"
 	"github.com/skep-project/skep/integration/internal/fixture"
 )
 
-// firewallReportArgument makes the program of these tests print what package firewall says about its host.
+// firewallReportArgument makes the program of these tests print what package hostfirewall says about its host.
 const firewallReportArgument = "report-firewalls"
 
 func init() {
 	if len(os.Args) != 2 || os.Args[1] != firewallReportArgument {
 		return
 	}
-	denying, denyingErr := firewall.DenyingInput(context.Background())
-	problems, err := firewall.Problems(context.Background(), netip.Addr{}, []firewall.Port{{Protocol: "tcp", Number: 2377}, {Protocol: "udp", Number: 51820}})
+	denying, denyingErr := hostfirewall.DenyingInput(context.Background())
+	problems, err := hostfirewall.Problems(context.Background(), netip.Addr{}, []hostfirewall.Port{{Protocol: "tcp", Number: 2377}, {Protocol: "udp", Number: 51820}})
 	if err := errors.Join(denyingErr, err); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"context"
@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // This file recognizes the rules of firewalld. An [Exception] does not add rules to its tables: package firewalld configures that
@@ -39,8 +41,8 @@ type Firewalld struct {
 func ReadFirewalld(ctx context.Context) (Firewalld, error) {
 	var errs []error
 	hasChain := func(family uint8, table, chain string) bool {
-		_, err := askNftables(family, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, 0,
-			textAttribute(unix.NFTA_CHAIN_TABLE, table), textAttribute(unix.NFTA_CHAIN_NAME, chain))
+		_, err := nftables.Ask(family, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, 0,
+			nftables.TextAttribute(unix.NFTA_CHAIN_TABLE, table), nftables.TextAttribute(unix.NFTA_CHAIN_NAME, chain))
 		if !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, err)
 		}
@@ -71,6 +73,6 @@ type Version struct {
 
 // ReadVersion costs a few system calls.
 func ReadVersion() (Version, error) {
-	now, err := generation()
+	now, err := nftables.ReadGeneration()
 	return Version{now, ReadLegacyLayout()}, err
 }

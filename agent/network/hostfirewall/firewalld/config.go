@@ -9,7 +9,7 @@ import (
 
 	"github.com/godbus/dbus/v5"
 
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 )
 
 // The targets of zones and policies that this package tells apart, and the symbolic zones of policies.
@@ -31,7 +31,7 @@ type Config struct {
 	// an ipset with a timeout.
 	Sets   map[string][]string
 	Direct []DirectRule
-	Rules  nftables.Firewalld
+	Rules  foreign.Firewalld
 	// RestoresLinks is true with FlushAllOnReload=no. A reload then keeps the runtime links of a zone, but not the rich rules.
 	RestoresLinks bool
 	// IsBeforeVersion2 is true if a policy selects the links of its ingress zones, also where another zone has the source of a packet.

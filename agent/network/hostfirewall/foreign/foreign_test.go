@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -367,7 +368,7 @@ func TestAnEditDoesNotTouchATableThatWasLoadedAgainMeanwhile(t *testing.T) {
 		tables []*foreignTable
 	)
 	must(t, host.Do(func() (err error) {
-		if read, err = generation(); err == nil {
+		if read, err = nftables.ReadGeneration(); err == nil {
 			tables, err = testException.readNftables()
 		}
 		return err
@@ -375,7 +376,7 @@ func TestAnEditDoesNotTouchATableThatWasLoadedAgainMeanwhile(t *testing.T) {
 	load("ip saddr 192.0.2.1 drop; ip saddr 192.0.2.2 drop; ip saddr 192.0.2.3 drop; ") // these rules get the same handles
 	want := run(t, host, "", "nft", "list", "ruleset")
 	err := host.Do(func() error { return testException.commitEdits(tables, (*foreignTable).correction, read) })
-	if got := run(t, host, "", "nft", "list", "ruleset"); got != want || !errors.Is(err, errOtherContent) {
+	if got := run(t, host, "", "nft", "list", "ruleset"); got != want || !errors.Is(err, nftables.ErrOtherContent) {
 		t.Errorf("got %v and the rules\n%s\nwant a refusal and\n%s", err, got, want)
 	}
 }

@@ -1,4 +1,4 @@
-package firewall
+package hostfirewall
 
 import (
 	"context"
@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/networktest"
-	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -156,11 +156,11 @@ func TestTheFixOfAFrontEndComesBeforeARuleThatClosesThePort(t *testing.T) {
 		host := lan.ConnectHost(uint32(i))
 		runIn(t, host, tt.script)
 		must(t, host.Do(func() error {
-			filters, err := nftables.ReadInputFilters(t.Context())
+			filters, err := foreign.ReadInputFilters(t.Context())
 			if len(filters) != 1 {
 				return errors.Join(err, fmt.Errorf("%s: got %d filters, want one", tt.script, len(filters)))
 			}
-			got := input{filters[0], &firewalld.Config{DefaultZone: "public"}, []nftables.Connection{{Link: "eth0"}}}.problems([]Port{{"tcp", 7946}})
+			got := input{filters[0], &firewalld.Config{DefaultZone: "public"}, []foreign.Connection{{Link: "eth0"}}}.problems([]Port{{"tcp", 7946}})
 			if len(got) != 1 || got[0].Fix != tt.fix {
 				t.Errorf("%s: got %v, want the fix %q", tt.script, got, tt.fix)
 			}
@@ -240,7 +240,7 @@ func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
 		"a policy that rejects between others": {config: firewalld.Config{Zones: public(), Policies: rejecting("public", "dmz")}},
 		"a policy that rejects everything": {firewalld.Config{Zones: public(), Policies: rejecting("ANY", "ANY")},
 			[]string{"the policy own of firewalld refuses all their packets", "the target REJECT of the policy own "}},
-		"strict":                    {firewalld.Config{Zones: public(), Rules: nftables.Firewalld{IsStrict: true}}, []string{"StrictForwardPorts=no"}},
+		"strict":                    {firewalld.Config{Zones: public(), Rules: foreign.Firewalld{IsStrict: true}}, []string{"StrictForwardPorts=no"}},
 		"a reload that keeps links": {firewalld.Config{Zones: public(), RestoresLinks: true}, []string{"FlushAllOnReload=no firewall-cmd --reload"}},
 		"policies": {firewalld.Config{Zones: map[string]firewalld.Zone{"skep": {}}, Policies: map[string]firewalld.Policy{
 			"in":  {Ingress: []string{"ANY"}, Zone: firewalld.Zone{RichRules: []string{client}}},

@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // This file decodes the rules of nftables as the kernel sends them. The JSON of nft would not do: it lacks the comments of rules
@@ -54,7 +55,7 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 		data := attributesOf(expression[unix.NFTA_EXPR_DATA])
 		previous := loaded
 		loaded = otherField
-		switch stringOf(expression[unix.NFTA_EXPR_NAME]) {
+		switch nftables.StringOf(expression[unix.NFTA_EXPR_NAME]) {
 		case "counter", "log":
 		case "limit":
 			rule.limited = true
@@ -91,9 +92,9 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 		case "queue":
 			rule.verdict = verdictUnknown
 		case "match":
-			rule.addMatch(stringOf(data[unix.NFTA_MATCH_NAME]), stringOf(data[unix.NFTA_MATCH_INFO]))
+			rule.addMatch(nftables.StringOf(data[unix.NFTA_MATCH_NAME]), nftables.StringOf(data[unix.NFTA_MATCH_INFO]))
 		case "target":
-			rule.verdict = verdictOfTarget(stringOf(data[unix.NFTA_TARGET_NAME]))
+			rule.verdict = verdictOfTarget(nftables.StringOf(data[unix.NFTA_TARGET_NAME]))
 		default:
 			rule.addConditionIf(true)
 		}
@@ -103,7 +104,7 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 
 // addComparison adds the condition that a field has a value.
 func (e Exception) addComparison(rule *ruleParts, f field, value []byte) {
-	isLink := bytes.IndexByte(value, 0) >= 0 && stringOf(value) == e.Link // without the zero byte, the value is a prefix
+	isLink := bytes.IndexByte(value, 0) >= 0 && nftables.StringOf(value) == e.Link // without the zero byte, the value is a prefix
 	switch {
 	case f == inputLinkField && isLink:
 		rule.links = append(rule.links, fromLink)
@@ -136,7 +137,7 @@ func verdictOf(data []byte) (v verdict, target string) {
 	if !known {
 		v = verdictUnknown
 	}
-	return v, stringOf(value[unix.NFTA_VERDICT_CHAIN])
+	return v, nftables.StringOf(value[unix.NFTA_VERDICT_CHAIN])
 }
 
 // commentOf returns the comment in the user data of a rule. That is a list of a type, a length and a value; type 0 is the comment.
@@ -144,7 +145,7 @@ func commentOf(data []byte) string {
 	for len(data) >= 2 && len(data) >= 2+int(data[1]) {
 		end := 2 + int(data[1])
 		if data[0] == 0 {
-			return stringOf(data[2:end])
+			return nftables.StringOf(data[2:end])
 		}
 		data = data[end:]
 	}
@@ -155,12 +156,6 @@ func commentOf(data []byte) string {
 func attributesOf(value []byte) netns.Attributes {
 	all, _ := netns.ParseAttributes(value) // the kernel sends whole attributes
 	return all
-}
-
-// stringOf returns the text before the first zero byte.
-func stringOf(value []byte) string {
-	text, _, _ := bytes.Cut(value, []byte{0})
-	return string(text)
 }
 
 // numberOf returns a number of 32 bits, or 0 for a missing value.

@@ -1,11 +1,11 @@
-// Package firewall tells an operator what to change in the firewalls of a host: ufw, firewalld, nftables and iptables.
+// Package hostfirewall tells an operator what to change in the firewalls of a host: ufw, firewalld, nftables and iptables.
 //
 // [Problems] and [DenyingInput] need root but no daemon, and change nothing. They look at the network namespace of the calling
-// thread. The packages nftables and firewalld read the rules, and make the changes that need no operator.
+// thread. The packages foreign and firewalld below this one read the rules, and make the changes that need no operator.
 //
 // Invariant: a port counts as closed only if the rules refuse each source. A rule that cannot be evaluated may open it, and
 // the port then counts as restricted.
-package firewall
+package hostfirewall
 
 import (
 	"context"
@@ -13,7 +13,8 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/plan"
 )
@@ -59,7 +60,7 @@ type Problem struct {
 // Problems also returns what it has found.
 func Problems(ctx context.Context, address netip.Addr, ports []Port) ([]Problem, error) {
 	config, configErr := firewalld.Read(ctx)
-	filters, filtersErr := nftables.ReadInputFilters(ctx)
+	filters, filtersErr := foreign.ReadInputFilters(ctx)
 	arrivals, err := arrivalsAt(address)
 	if err != nil {
 		return nil, err
@@ -68,7 +69,7 @@ func Problems(ctx context.Context, address netip.Addr, ports []Port) ([]Problem,
 	for _, f := range filters {
 		problems = append(problems, input{f, config, arrivals}.problems(ports)...)
 	}
-	report, reportErr := nftables.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(ctx)
+	report, reportErr := foreign.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(ctx)
 	problems = append(problems, forwardProblems(report.Findings)...)
 	if crash := nftables.FindCrash(ctx); crash != nil {
 		problems = append(problems, Problem{Kind: ContainersBlocked, Text: "the daemon cannot change the rules for containers: " + crash.Error()})
@@ -89,7 +90,7 @@ func DenyingInput(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	filters, err := nftables.ReadInputFilters(ctx)
+	filters, err := foreign.ReadInputFilters(ctx)
 	for _, f := range filters {
 		for _, c := range arrivals {
 			if c.Protocol, c.Port = "tcp", unassignedPort; f.RefusesByDefault(c) {
@@ -101,12 +102,12 @@ func DenyingInput(ctx context.Context) (string, error) {
 }
 
 // forwardProblems returns what the daemon cannot correct in the chains for forwarded packets.
-func forwardProblems(findings []nftables.Finding) (problems []Problem) {
+func forwardProblems(findings []foreign.Finding) (problems []Problem) {
 	for _, f := range findings {
 		switch f.Problem {
-		case nftables.NoSafePlace:
+		case foreign.NoSafePlace:
 			problems = append(problems, Problem{Kind: ContainersBlocked, Text: f.Describe()})
-		case nftables.RuleAfterCatchAll:
+		case foreign.RuleAfterCatchAll:
 			problems = append(problems, Problem{Kind: RuleDoesNotHold, Text: f.Describe()})
 		}
 	}

@@ -1,4 +1,4 @@
-package firewall
+package hostfirewall
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/shell"

@@ -1,4 +1,4 @@
-package firewall
+package hostfirewall
 
 import (
 	"errors"
@@ -9,20 +9,20 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/netns"
-	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // arrivalsAt returns how connections from other nodes can arrive at an address, without their ports. If no link has the address, it
 // returns all links with an IPv4 address, or on a host without one, all links with an IPv6 address. The result is never empty.
-func arrivalsAt(address netip.Addr) ([]nftables.Connection, error) {
+func arrivalsAt(address netip.Addr) ([]foreign.Connection, error) {
 	links, linksErr := netns.List(netlink.LinkList)
 	addresses, addressesErr := netns.List(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	routes, routesErr := netns.List(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err := errors.Join(linksErr, addressesErr, routesErr); err != nil {
 		return nil, fmt.Errorf("list the links of the host: %w", err)
 	}
-	byVersion := map[bool][]nftables.Connection{}
+	byVersion := map[bool][]foreign.Connection{}
 	for _, link := range links {
 		at := link.Attrs()
 		// A bridge without a gateway, such as docker0, leads to containers or virtual machines, and firewalls often trust it.
@@ -31,9 +31,9 @@ func arrivalsAt(address netip.Addr) ([]nftables.Connection, error) {
 			if a.LinkIndex != at.Index || at.Flags&net.FlagLoopback != 0 || !a.IP.IsGlobalUnicast() {
 				continue
 			}
-			c := nftables.Connection{Link: at.Name, LinkIndex: at.Index, IPv6: a.IP.To4() == nil}
+			c := foreign.Connection{Link: at.Name, LinkIndex: at.Index, IPv6: a.IP.To4() == nil}
 			if a.IP.Equal(address.AsSlice()) {
-				return []nftables.Connection{c}, nil
+				return []foreign.Connection{c}, nil
 			}
 			if !isLocal && !slices.Contains(byVersion[c.IPv6], c) {
 				byVersion[c.IPv6] = append(byVersion[c.IPv6], c)
@@ -45,5 +45,5 @@ func arrivalsAt(address netip.Addr) ([]nftables.Connection, error) {
 			return byVersion[ipv6], nil
 		}
 	}
-	return []nftables.Connection{{}}, nil // a link that no rule names
+	return []foreign.Connection{{}}, nil // a link that no rule names
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/godbus/dbus/v5"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/netns"
-	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // The name of firewalld on the bus, which also begins the names of its interfaces, and its objects. See firewalld.dbus(5).
@@ -33,13 +33,13 @@ var errNotRunning = errors.New("the host has rules of firewalld, but firewalld d
 type bus struct {
 	conn *dbus.Conn
 	// rules is what the kernel had when the connection began.
-	rules nftables.Firewalld
+	rules foreign.Firewalld
 }
 
 // withFirewalld calls use if the namespace of the calling thread has rules of firewalld. So a host without firewalld never
 // connects to the bus.
 func withFirewalld(ctx context.Context, use func(*bus) error) error {
-	rules, err := nftables.ReadFirewalld(ctx)
+	rules, err := foreign.ReadFirewalld(ctx)
 	if err != nil || !rules.HasTable && !rules.HasIptablesChains {
 		return err
 	}

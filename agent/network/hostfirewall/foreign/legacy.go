@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"context"
@@ -10,12 +10,16 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
 // The rules of legacy iptables are not part of nftables. This file reads and changes them with the programs that belong to them.
+
+// legacyTimeout limits one call of iptables.
+const legacyTimeout = 10 * time.Second
 
 // A legacyFirewall is legacy iptables for one IP family.
 type legacyFirewall struct {
@@ -235,7 +239,7 @@ func splitLegacyListing(listing string) (lines [][]string) {
 
 // runLegacy executes a program of iptables, which waits up to 5 seconds for other changes.
 func runLegacy(ctx context.Context, input, program, option string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
+	ctx, cancel := context.WithTimeout(ctx, legacyTimeout)
 	defer cancel()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, program, "-w", "5", option)

@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"strings"

@@ -22,7 +22,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/internal/containerip"
 )
@@ -55,7 +55,7 @@ type Keeper struct {
 	Link Link
 
 	// passed is the version of the host's rules before the last Pass that has made all its changes; nil: none.
-	passed  *nftables.Version
+	passed  *foreign.Version
 	failed  atomic.Pointer[error] // why the last Pass has not made all its changes; nil: it has
 	blocked error                 // why the chosen zone had no way out at the last Pass
 }
@@ -63,7 +63,7 @@ type Keeper struct {
 // Pass makes the changes that are missing. It also fails if the operator has chosen a zone that cannot forward the packets. When it
 // has made all changes, it asks firewalld again only after the rules of the host have changed.
 func (k *Keeper) Pass(ctx context.Context) error {
-	version, err := nftables.ReadVersion()
+	version, err := foreign.ReadVersion()
 	if err != nil {
 		return err
 	}

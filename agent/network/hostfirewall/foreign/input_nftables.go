@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // This file evaluates the input rules of nftables. It executes their expressions as the kernel would, with registers whose
@@ -16,15 +17,15 @@ import (
 
 // readInputChains returns the chains of a family at the input hook, except those of this package.
 func readInputChains(family string, number uint8) (filters []*InputFilter, err error) {
-	chains, err := askNftables(number, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
+	chains, err := nftables.Ask(number, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
 	if err != nil {
 		return nil, err
 	}
 	tables := map[string]map[string][]inputRule{}
 	for _, a := range chains {
-		name := Chain{Family: family, Table: stringOf(a[unix.NFTA_CHAIN_TABLE]), Name: stringOf(a[unix.NFTA_CHAIN_NAME])}
+		name := Chain{Family: family, Table: nftables.StringOf(a[unix.NFTA_CHAIN_TABLE]), Name: nftables.StringOf(a[unix.NFTA_CHAIN_NAME])}
 		isInput := numberOf(attributesOf(a[unix.NFTA_CHAIN_HOOK])[unix.NFTA_HOOK_HOOKNUM]) == unix.NF_INET_LOCAL_IN
-		if !isInput || name.Table == "skep" || stringOf(a[unix.NFTA_CHAIN_TYPE]) != "filter" {
+		if !isInput || name.Table == "skep" || nftables.StringOf(a[unix.NFTA_CHAIN_TYPE]) != "filter" {
 			continue
 		}
 		if tables[name.Table] == nil {
@@ -49,10 +50,10 @@ type inputTable struct {
 }
 
 func (t *inputTable) readRules() (map[string][]inputRule, error) {
-	rules, err := askNftables(t.family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP, textAttribute(unix.NFTA_RULE_TABLE, t.name))
+	rules, err := nftables.Ask(t.family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP, nftables.TextAttribute(unix.NFTA_RULE_TABLE, t.name))
 	chains := map[string][]inputRule{}
 	for _, a := range rules {
-		chain, expressions := stringOf(a[unix.NFTA_RULE_CHAIN]), listOf(a[unix.NFTA_RULE_EXPRESSIONS])
+		chain, expressions := nftables.StringOf(a[unix.NFTA_RULE_CHAIN]), listOf(a[unix.NFTA_RULE_EXPRESSIONS])
 		chains[chain] = append(chains[chain], func(c Connection) effect { return t.execute(expressions, c) })
 	}
 	return chains, err
@@ -78,7 +79,7 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 	for _, expression := range expressions {
 		data, condition := attributesOf(expression[unix.NFTA_EXPR_DATA]), always
 		constant := func(attribute uint16) []byte { return attributesOf(data[attribute])[unix.NFTA_DATA_VALUE] }
-		switch stringOf(expression[unix.NFTA_EXPR_NAME]) {
+		switch nftables.StringOf(expression[unix.NFTA_EXPR_NAME]) {
 		case "counter", "log":
 		case "objref":
 			if numberOf(data[unix.NFTA_OBJREF_IMM_TYPE]) != unix.NFT_OBJECT_COUNTER {
@@ -110,7 +111,7 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 			}
 			condition = condition.invertedIf(numberOf(data[unix.NFTA_RANGE_OP]) == unix.NFT_RANGE_NEQ)
 		case "lookup":
-			found := t.lookUp(stringOf(data[unix.NFTA_LOOKUP_SET]), values[numberOf(data[unix.NFTA_LOOKUP_SREG])])
+			found := t.lookUp(nftables.StringOf(data[unix.NFTA_LOOKUP_SET]), values[numberOf(data[unix.NFTA_LOOKUP_SREG])])
 			if isSource {
 				found.match = c.sourceMatch()
 			}
@@ -131,7 +132,7 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 		case "queue":
 			e.verdict = verdictUnknown
 		case "target":
-			e.verdict = verdictOfTarget(stringOf(data[unix.NFTA_TARGET_NAME]))
+			e.verdict = verdictOfTarget(nftables.StringOf(data[unix.NFTA_TARGET_NAME]))
 		default:
 			condition, isSource = maybe, false
 			clear(values)
@@ -247,8 +248,8 @@ func (t *inputTable) readSet(name string) ([]setElement, error) {
 	if elements, isRead := t.sets[name]; isRead {
 		return elements, nil
 	}
-	messages, err := askNftables(t.family, unix.NFT_MSG_GETSETELEM, unix.NFT_MSG_NEWSETELEM, unix.NLM_F_DUMP,
-		textAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, t.name), textAttribute(unix.NFTA_SET_ELEM_LIST_SET, name))
+	messages, err := nftables.Ask(t.family, unix.NFT_MSG_GETSETELEM, unix.NFT_MSG_NEWSETELEM, unix.NLM_F_DUMP,
+		nftables.TextAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, t.name), nftables.TextAttribute(unix.NFTA_SET_ELEM_LIST_SET, name))
 	if err != nil {
 		return nil, err
 	}

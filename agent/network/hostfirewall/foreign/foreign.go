@@ -1,4 +1,13 @@
-package nftables
+// Package foreign reads and changes the rules that other programs have in nftables and in legacy iptables.
+//
+// An [Exception] lets the packets of a link pass the default of these firewalls. [HasInputRules] tells whether the host filters the
+// connections to itself at all, and [ReadInputFilters] estimates which of them it refuses. That estimate is only for advice: the kernel
+// decides who reaches a published port, see plan/input_firewall.nft.
+//
+// Package nftables has the tables "skep", and the requests to the kernel. All functions act on the network namespace of the calling thread.
+//
+// Invariant: an Exception does not skip a specific rule of another program.
+package foreign
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package nftables
+package foreign
 
 import (
 	"errors"
@@ -8,6 +8,8 @@ import (
 	"github.com/google/nftables/userdata"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/network/nftables"
 )
 
 // This file changes the tables of other programs in nftables. An edit names rules by their handles, and a table that is loaded
@@ -34,11 +36,11 @@ func (e Exception) AcceptForwarded() (checked uint32, err error) {
 // editNftables makes edits until no table needs one, and returns the generation that it has read last.
 func (e Exception) editNftables(editOf func(*foreignTable) edit) (checked uint32, err error) {
 	isUnchanged := func() bool {
-		now, err := generation()
+		now, err := nftables.ReadGeneration()
 		return err == nil && now == checked
 	}
 	for range maxAttempts { // the last time, there is normally nothing to change
-		if checked, err = generation(); err != nil {
+		if checked, err = nftables.ReadGeneration(); err != nil {
 			return 0, err
 		}
 		tables, err := e.readNftables()
@@ -59,7 +61,7 @@ func (e Exception) commitEdits(tables []*foreignTable, editOf func(*foreignTable
 	for _, t := range tables {
 		changes, err := e.encodeEdit(t.family, editOf(t))
 		if err == nil && len(changes) > 0 {
-			if err = commitOnce(changes, generation); err == nil {
+			if err = changes.Commit(generation); err == nil {
 				generation++
 			}
 		}
@@ -70,21 +72,11 @@ func (e Exception) commitEdits(tables []*foreignTable, editOf func(*foreignTable
 	return errors.Join(errs...)
 }
 
-// commitOnce commits a transaction in the namespace of the calling thread.
-func commitOnce(t transaction, generation uint32) error {
-	var s tableSocket
-	if err := s.open(); err != nil {
-		return err
-	}
-	defer s.close()
-	return s.commit(t, generation)
-}
-
 // encodeEdit returns the transaction for an edit of a table. The new rules have the expressions that nft would send, because
 // iptables-nft refuses to work with a table that has a rule which it does not understand.
-func (e Exception) encodeEdit(family uint8, c edit) (t transaction, err error) {
+func (e Exception) encodeEdit(family uint8, c edit) (t nftables.Transaction, err error) {
 	add := func(kind, flags int, chain *foreignChain, with ...*nl.RtAttr) {
-		t.add(kind, flags, family, append(with, textAttribute(unix.NFTA_RULE_TABLE, chain.Table), textAttribute(unix.NFTA_RULE_CHAIN, chain.Name))...)
+		t.Add(kind, flags, family, append(with, nftables.TextAttribute(unix.NFTA_RULE_TABLE, chain.Table), nftables.TextAttribute(unix.NFTA_RULE_CHAIN, chain.Name))...)
 	}
 	for _, chain := range c.clear {
 		for _, r := range chain.own {
@@ -96,7 +88,7 @@ func (e Exception) encodeEdit(family uint8, c edit) (t transaction, err error) {
 	comment := nl.NewRtAttr(unix.NFTA_RULE_USERDATA, userdata.AppendString(nil, userdata.TypeComment, e.Comment))
 	for _, at := range c.insert {
 		for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
-			rule, err := encodeRule(family, &expr.Meta{Key: key, Register: unix.NFT_REG_1}, &expr.Cmp{Op: expr.CmpOpEq, Register: unix.NFT_REG_1, Data: link},
+			rule, err := nftables.EncodeRule(family, &expr.Meta{Key: key, Register: unix.NFT_REG_1}, &expr.Cmp{Op: expr.CmpOpEq, Register: unix.NFT_REG_1, Data: link},
 				&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
 			if err != nil {
 				return nil, err

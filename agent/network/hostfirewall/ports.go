@@ -1,12 +1,12 @@
-package firewall
+package hostfirewall
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
-	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/internal/shell"
 )
 
@@ -17,9 +17,9 @@ const nodeIP = "NODE_IP"
 
 // An input is one filter of the host, with the ways on which connections from other nodes can arrive at it.
 type input struct {
-	*nftables.InputFilter
+	*foreign.InputFilter
 	firewalld *firewalld.Config // nil without firewalld
-	arrivals  []nftables.Connection
+	arrivals  []foreign.Connection
 }
 
 // problems returns one problem for the closed ports and one for the restricted ports, if there are any.
@@ -43,7 +43,7 @@ func (in input) problems(ports []Port) (problems []Problem) {
 }
 
 // refused returns the connections to a port for which refuses is true.
-func (in input) refused(p Port, refuses func(nftables.Connection) bool) (refused []nftables.Connection) {
+func (in input) refused(p Port, refuses func(foreign.Connection) bool) (refused []foreign.Connection) {
 	for _, c := range in.arrivals {
 		if c.Protocol, c.Port = p.Protocol, p.Number; refuses(c) {
 			refused = append(refused, c)
@@ -105,7 +105,7 @@ func (in input) lastingAdvice() string {
 //
 // The usual commands of ufw and firewalld put a rule behind the operator's rules that refuse. That keeps blocked machines out, but has
 // no effect if such a rule closes the port itself. Only then does the command put the rule first.
-func (in input) openCommand(p Port, c nftables.Connection) string {
+func (in input) openCommand(p Port, c foreign.Connection) string {
 	route := in.Route(c)
 	switch in.Program {
 	case "ufw":
@@ -137,7 +137,7 @@ func (in input) openCommand(p Port, c nftables.Connection) string {
 }
 
 // admitCommand returns the command that opens a port for the source nodeIP, before all other rules.
-func (in input) admitCommand(p Port, c nftables.Connection) string {
+func (in input) admitCommand(p Port, c foreign.Connection) string {
 	switch in.Program {
 	case "ufw":
 		return fmt.Sprintf("ufw prepend allow from %s to any port %d proto %s", nodeIP, p.Number, p.Protocol)
@@ -154,12 +154,12 @@ func ufwPrepend(rule string) string {
 }
 
 // firstRichRule returns the commands that accept a port before all other rules of the zone of c. source is empty, or ends with a space.
-func (in input) firstRichRule(p Port, c nftables.Connection, source string) string {
+func (in input) firstRichRule(p Port, c foreign.Connection, source string) string {
 	return nowAndPermanently(fmt.Sprintf("%s--add-rich-rule='rule priority=-32768 %sport port=%d protocol=%s accept'", in.zoneOption(c), source, p.Number, p.Protocol))
 }
 
 // zoneOption returns the option of firewall-cmd for the zone in which c arrives, with a space after it. It is empty for the default zone.
-func (in input) zoneOption(c nftables.Connection) string {
+func (in input) zoneOption(c foreign.Connection) string {
 	if in.firewalld == nil || in.firewalld.ZoneOf(c.Link) == in.firewalld.DefaultZone {
 		return ""
 	}
@@ -167,7 +167,7 @@ func (in input) zoneOption(c nftables.Connection) string {
 }
 
 // insertCommand returns the command of nftables or iptables that accepts a port before all other rules. An empty source means all.
-func (in input) insertCommand(p Port, c nftables.Connection, source string) string {
+func (in input) insertCommand(p Port, c foreign.Connection, source string) string {
 	family := map[bool]string{false: "ip", true: "ip6"}[c.IPv6]
 	if in.Program == "nftables" {
 		if source != "" {
