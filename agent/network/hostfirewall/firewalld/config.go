@@ -1,6 +1,7 @@
 package firewalld
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -48,6 +49,8 @@ type Zone struct {
 	Ports, SourcePorts              []Port
 	RichRules                       []string
 	Forward, InvertsICMPBlocks      bool
+	// IngressPriority orders the zones that select a packet. The lowest comes first. Versions before 2 have only 0.
+	IngressPriority int32
 }
 
 // A Port is a port or a range of ports, such as "8000-8080".
@@ -127,7 +130,7 @@ func (b *bus) readZone(ctx context.Context, object dbus.ObjectPath, method strin
 	err = b.readSettings(ctx, object, method, map[string]any{
 		"description": &z.Description, "target": &z.Target, "interfaces": &z.Interfaces, "sources": &z.Sources, "forward": &z.Forward,
 		"services": &z.Services, "protocols": &z.Protocols, "ports": &z.Ports, "source_ports": &z.SourcePorts, "rules_str": &z.RichRules,
-		"icmp_blocks": &z.ICMPBlocks, "icmp_block_inversion": &z.InvertsICMPBlocks,
+		"icmp_blocks": &z.ICMPBlocks, "icmp_block_inversion": &z.InvertsICMPBlocks, "ingress_priority": &z.IngressPriority,
 	}, arguments...)
 	return z, err
 }
@@ -135,19 +138,30 @@ func (b *bus) readZone(ctx context.Context, object dbus.ObjectPath, method strin
 // ChosenZone returns the zone that the operator has chosen for a link, by its addresses or by its name. It returns "" if there
 // is none.
 func (c *Config) ChosenZone(l Link) string {
-	for _, name := range slices.Sorted(maps.Keys(c.Zones)) { // firewalld looks at the sources first
+	byName := c.chosenByName(l)
+	for _, name := range c.zonesInOrder() {
+		if c.Zones[name].IngressPriority > c.Zones[cmp.Or(byName, OwnZone)].IngressPriority { // within one priority, the sources come first
+			break
+		}
 		for _, source := range c.Zones[name].Sources {
 			if slices.ContainsFunc(l.Sources, func(own netip.Prefix) bool { return c.sourceContains(source, own) }) {
 				return name
 			}
 		}
 	}
-	return c.chosenByName(l)
+	return byName
+}
+
+// zonesInOrder returns the names of the zones in the order in which firewalld tries them.
+func (c *Config) zonesInOrder() []string {
+	return slices.SortedFunc(maps.Keys(c.Zones), func(a, b string) int {
+		return cmp.Or(cmp.Compare(c.Zones[a].IngressPriority, c.Zones[b].IngressPriority), cmp.Compare(a, b))
+	})
 }
 
 // chosenByName returns the zone into which the operator has put a link, or "".
 func (c *Config) chosenByName(l Link) string {
-	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+	for _, name := range c.zonesInOrder() {
 		for _, pattern := range c.Zones[name].Interfaces {
 			isOwn := pattern == l.bindingIn(name) && l.mayUse(c, name)
 			if !isOwn && matchesLink(pattern, l.Name) {
@@ -160,7 +174,7 @@ func (c *Config) chosenByName(l Link) string {
 
 // ZoneOf returns the zone of a link of the host.
 func (c *Config) ZoneOf(link string) string {
-	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+	for _, name := range c.zonesInOrder() {
 		if c.Zones[name].hasLink(link) {
 			return name
 		}
