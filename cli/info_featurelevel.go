@@ -23,6 +23,8 @@ type featureLevelInfo struct {
 	// are not placed there. NodesBelowCount includes nodes that are not listed.
 	NodesBelow      []programInfo `json:",omitempty"`
 	NodesBelowCount uint32        `json:",omitempty"`
+	// Obstacles say where the next level would close published ports. The leader does not raise the level while there are any.
+	Obstacles []string `json:",omitempty"`
 }
 
 // programInfo is the version that a node runs.
@@ -40,7 +42,7 @@ func newFeatureLevelInfo(s *controlv1.FeatureLevelStatus) *featureLevelInfo {
 	return &featureLevelInfo{
 		Current: s.GetLevel(), Available: s.GetAvailable(), RaisedAt: formatter.Time(s.GetRaisedAt()),
 		ManagersBelow: newProgramInfos(s.GetManagersBelow()),
-		NodesBelow:    newProgramInfos(s.GetNodesBelow()), NodesBelowCount: s.GetNodesBelowCount(),
+		NodesBelow:    newProgramInfos(s.GetNodesBelow()), NodesBelowCount: s.GetNodesBelowCount(), Obstacles: s.GetObstacles(),
 	}
 }
 
@@ -61,6 +63,8 @@ func (f *featureLevelInfo) text() string {
 	switch {
 	case len(f.ManagersBelow) > 0:
 		text += "; a higher level needs an upgrade of these managers: " + names(f.ManagersBelow, len(f.ManagersBelow))
+	case len(f.Obstacles) > 0:
+		text += "; it does not rise while that would close published ports: " + strings.Join(f.Obstacles, "; ")
 	case f.RaisedAt != nil:
 		text += fmt.Sprintf("; becomes %d at %s, or now with \"ctl swarm update --feature-level latest\"", f.Available, f.RaisedAt.Format(time.RFC3339))
 	}

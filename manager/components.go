@@ -65,7 +65,7 @@ func (m *Manager) newComponents() (r components, err error) {
 	r.membership = membership.New(membership.Config{
 		Store: m.store, Commit: m.commit, Group: a, Keyring: func() *logv1.Keyring { return m.cfg.Ring.Proto() },
 		RecordRecipient: m.keys.RecordRecipient, RecordKeys: m.keys.RecordStored, Initiator: auditor.InitiatorOf, Record: m.recordAuditEvents,
-		Ping: m.ping, CommitTimes: m.commitTimes, Log: m.cfg.Log,
+		Ping: m.ping, CommitTimes: m.commitTimes, CallNode: r.streams.Call, Log: m.cfg.Log,
 	})
 	r.reconcile = reconcile.New(reconcile.Config{DB: m.db, Store: m.store, OnRound: m.counters.Round, Log: m.cfg.Log})
 	r.registry = identity.NewRegistry(m.db)
@@ -208,11 +208,11 @@ func (g group) Contact() error {
 }
 
 // RaiseFeatureLevel raises the cluster to the highest level that every manager supports, or a cluster below the floor to the floor.
-func (g group) RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged bool, err error) {
+func (g group) RaiseFeatureLevel(ctx context.Context, force bool) (level uint32, unchanged bool, err error) {
 	if g.IsBelowFloor() {
 		return featurelevel.Floor, false, g.raiseToFloor(ctx)
 	}
-	return g.membership.RaiseFeatureLevel(ctx)
+	return g.membership.RaiseFeatureLevel(ctx, force)
 }
 
 // CanLose returns nil if the group keeps its quorum without the node's vote.

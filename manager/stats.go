@@ -31,6 +31,8 @@ type Stats struct {
 	Audit AuditStats
 	// NodeFaults has the faults of all nodes.
 	NodeFaults []stats.NodeFault
+	// LevelObstacles has the published ports that the next feature level would close.
+	LevelObstacles []stats.LevelObstacle
 	// BackupInterval and BackupAge describe the scheduled backups; both are 0 without a schedule. BackupFailures counts the
 	// attempts that have failed since the last one.
 	BackupInterval, BackupAge time.Duration
@@ -73,6 +75,7 @@ func (m *Manager) Stats() Stats {
 	snap := m.store.Snapshot()
 	out.BackupInterval, out.BackupAge = clusterspec.BackupInterval(snap.Cluster()), clusterspec.BackupAge(snap.Cluster(), snap.Now())
 	out.NodeFaults = stats.NodeFaults(snap, time.Now(), group{raftAdapter: raftAdapter{m}}.Reachability)
+	out.LevelObstacles = stats.LevelObstacles(snap)
 	out.BackupFailures = snap.Cluster().GetBackups().GetFailures()
 	out.RootRotation, out.Logins, out.IssuerKeyAges = rootca.View(snap).GetRotation(), snap.CountLogins(), map[string]time.Duration{}
 	for i := range snap.Issuers() {

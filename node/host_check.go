@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/hostcheck"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // hostCheckWait limits how long init and join wait for the checks of the host, which begin with the membership. A check that takes
@@ -26,6 +27,13 @@ func (n *Node) hostSettings() hostcheck.Host {
 // reportHost adds the problems of this host to the description of the node.
 func (mem *member) reportHost(found hostcheck.Findings) {
 	mem.agent.SetHostFindings(found.NetworkFault, found.Problems, found.InputFirewall)
+}
+
+func (mem *member) checkPorts(ctx context.Context, req *dispatchv1.CheckPortsRequest) (*dispatchv1.CheckPortsResponse, error) {
+	if mem.node.cfg.Environment != nil {
+		return &dispatchv1.CheckPortsResponse{}, nil
+	}
+	return hostcheck.CheckPorts(ctx, req)
 }
 
 // swarmSettings adds to hostSettings what the node knows about its place in the swarm.

@@ -40,6 +40,7 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 	server := mem.access()
 	return map[dispatchv1.StreamKind]streams.Handler{
 		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(mem.checkNetwork),
+		dispatchv1.StreamKind_STREAM_KIND_CHECK_PORTS:    streams.Answer(mem.checkPorts),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(mem.node.volumes.List),
 		dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME:  streams.Answer(mem.node.volumes.Create),
 		dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME:  streams.Answer(mem.node.volumes.Remove),

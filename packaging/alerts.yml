@@ -62,6 +62,11 @@ groups:
         for: 5m
         annotations:
           summary: "The node {{ $labels.node }} has the fault {{ $labels.code }}. The command ctl explain shows what to do."
+      - alert: SkepFeatureLevelHeld
+        expr: max by (node, reason) (skep_cluster_feature_level_obstacle and on (job, instance) skep_raft_has_leader == 1)
+        for: 5m
+        annotations:
+          summary: "The feature level does not rise, because that would close published ports on {{ $labels.node }}: {{ $labels.reason }}. The command ctl host check there shows what to do."
       - alert: SkepTasksPending
         expr: max(skep_cluster_tasks{state="pending"}) > 0
         for: 5m

@@ -228,6 +228,17 @@ tests:
           - {labels: '{alertname="SkepNodeFault",node="w1",code="promotion_failed"}', value: 1}
           - {labels: '{alertname="SkepNodeFault",node="m2",code="manager_unreachable"}', value: 1}
 
+  - name: a port holds the feature level
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x9}
+      - {series: 'skep_cluster_feature_level_obstacle{job="skep",instance="a",node="w1",reason="the input rules of ufw admit nobody to 80/tcp"}', values: 1x9}
+    promql_expr_test:
+      - expr: count by (alertname, node, reason) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SkepFeatureLevelHeld",node="w1",reason="the input rules of ufw admit nobody to 80/tcp"}', value: 1}
+
   - name: one canary is older than a day, and another one is new
     interval: 1m
     input_series:

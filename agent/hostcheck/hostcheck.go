@@ -22,6 +22,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/rpc"
@@ -65,6 +66,8 @@ type check struct {
 	volatile bool
 	// period is the time after which a Monitor repeats the check. Zero means [Period].
 	period time.Duration
+	// version, if not nil, makes a Monitor repeat the check before its period has passed, when the rules of the host have changed.
+	version func() (foreign.Version, error)
 }
 
 // A scope says who runs a check. Each scope includes those before it.
@@ -100,6 +103,7 @@ var checks = []check{
 	{name: hostreport.VolumePort, run: checkVolumePort, scope: monitored, volatile: true},
 	{name: hostreport.FirewallPorts, list: checkFirewallPorts, scope: atJoin},
 	{name: hostreport.Firewall, list: checkFirewall, scope: monitored, volatile: true},
+	{name: hostreport.PublishedPorts, list: checkPublishedPorts, scope: monitored, volatile: true, version: foreign.ReadVersion},
 	{name: hostreport.Routing, list: checkRouting, scope: monitored, volatile: true},
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/network/hostfirewall"
+	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -79,6 +80,7 @@ func (m *Monitor) repeat(ctx context.Context, i int) {
 	markTried := sync.OnceFunc(func() { close(m.tried[i]) })
 	defer markTried()
 	for {
+		version := c.readVersion()
 		results := c.try(ctx, m.host)
 		if ctx.Err() != nil {
 			return // the results can be those of the interruption
@@ -89,10 +91,34 @@ func (m *Monitor) repeat(ctx context.Context, i int) {
 			last = results
 		}
 		markTried()
-		if settled := slices.Equal(results, passed) && !c.volatile; settled || !wait.Sleep(ctx, cmp.Or(c.period, Period)) {
+		if settled := slices.Equal(results, passed) && !c.volatile; settled || !c.awaitNextRun(ctx, version) {
 			return
 		}
 	}
+}
+
+// versionPeriod is how often a Monitor reads the version of a check.
+const versionPeriod = 10 * time.Second
+
+func (c check) readVersion() (v foreign.Version) {
+	if c.version != nil {
+		v, _ = c.version() // the check reports the error
+	}
+	return v
+}
+
+// awaitNextRun waits for the period of the check, or for another version. It returns false if ctx ends.
+func (c check) awaitNextRun(ctx context.Context, last foreign.Version) bool {
+	period := cmp.Or(c.period, Period)
+	if c.version == nil {
+		return wait.Sleep(ctx, period)
+	}
+	for range period / versionPeriod {
+		if !wait.Sleep(ctx, versionPeriod) || c.readVersion() != last {
+			break
+		}
+	}
+	return ctx.Err() == nil
 }
 
 // watchInputFirewall reads the firewall of the host once in each Period. If it cannot, it keeps the last result.
@@ -136,10 +162,14 @@ func (m *Monitor) update(change func()) {
 		case r.Name == hostreport.Networks:
 			found.NetworkFault = r.Reason // a daemon that may not try networks cannot create them either
 		case r.IsProblem():
-			found.Problems = append(found.Problems, &modelv1.HostProblem{Check: r.Name, Broken: r.Status == hostreport.Broken, Message: r.Text(), Command: r.Command})
+			found.Problems = append(found.Problems, problemOf(r))
 		}
 	}
 	m.onChange(found)
+}
+
+func problemOf(r hostreport.Result) *modelv1.HostProblem {
+	return &modelv1.HostProblem{Check: r.Name, Broken: r.Status == hostreport.Broken, Message: r.Text(), Command: r.Command}
 }
 
 // Problems returns the problems that an operator should see when the host enters a swarm. h has the settings of that swarm, as far

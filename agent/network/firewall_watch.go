@@ -43,10 +43,15 @@ func (m *Manager) lookAtOwnRules() (lost bool) {
 	return false
 }
 
-// lookAtForeignRules puts the rules for containers back into the firewalls of other programs.
-func (m *Manager) lookAtForeignRules() {
+// lookAtForeignRules puts the rules for containers back into the firewalls of other programs. It reports whether the host's
+// rules need an update, because the host has got input rules.
+func (m *Manager) lookAtForeignRules(ctx context.Context) (differs bool) {
 	m.firewall.foreign.beginLook(time.Now())
+	if differs = m.router.InputDiffers(ctx); differs {
+		m.router.Invalidate()
+	}
 	_ = m.router.PassOtherFirewalls() // the next check of the host tries again, and logs the error
 	m.firewalld.wake()
 	m.firewall.foreign.endLook(time.Now())
+	return differs
 }

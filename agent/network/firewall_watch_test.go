@@ -64,7 +64,7 @@ func TestOnlyTheLossOfTheOwnRulesMakesAnEventCauseAnUpdate(t *testing.T) {
 	p.set(p.h2)
 	must(t, m.reconcile(t.Context()))
 	p.h2.shell("nft 'table inet other { chain forward { type filter hook forward priority filter; policy drop; }; }'")
-	m.lookAtForeignRules()
+	m.lookAtForeignRules(t.Context())
 	if m.lookAtOwnRules() {
 		t.Error("a new port and the table of another program count as a loss of the own rules")
 	}
@@ -84,7 +84,7 @@ func TestAHostWithoutANetworkGetsNoRulesAfterAnEvent(t *testing.T) {
 	networktest.Eventually(t, p.h1.isUntouched)
 	p.h1.stop()
 	p.h1.shell("nft 'table inet other { chain forward { type filter hook forward priority filter; policy drop; }; }'")
-	if p.h1.manager.lookAtForeignRules(); p.h1.manager.lookAtOwnRules() {
+	if p.h1.manager.lookAtForeignRules(t.Context()); p.h1.manager.lookAtOwnRules() {
 		t.Error("the rules count as lost")
 	}
 	p.h1.shell("test -z \"$(nft list ruleset | grep skep)\"")

@@ -79,7 +79,7 @@ func newTwoUplinks(t *testing.T) *twoUplinks {
 }
 
 // outputIn runs a shell script in a namespace, and returns its output.
-func outputIn(t *testing.T, k *netns.Namespace, script string) string {
+func outputIn(t testing.TB, k *netns.Namespace, script string) string {
 	t.Helper()
 	var out []byte
 	err := k.Do(func() (err error) {
@@ -335,7 +335,7 @@ func TestACheckFindsTheRoutesAndRulesOfTheHostThatCutOffContainers(t *testing.T)
 		{name: "source rules", on: sourceRules, off: strings.ReplaceAll(sourceRules, " add ", " del ")},
 		{name: "no default route", on: "ip route del default", off: "ip route add default via 10.99.0.200"},
 		{name: "two default routes", on: "ip route replace default nexthop via 10.99.0.200 nexthop via 10.98.1.2", off: "ip route replace default via 10.99.0.200"},
-		{name: "input is denied", on: nft("input", "policy drop; iifname lo accept; ct state established,related accept"), off: deleteTable},
+		{name: "input is denied", on: nft("input", "policy drop; iifname lo accept; ct state established,related accept"), off: deleteTable, fault: "admit nobody to 8080/tcp"},
 		{name: "only the published port is admitted", on: nft("output", "ip daddr 169.254.0.0/16 tcp dport != 8080 reject with tcp reset"), off: deleteTable},
 		{
 			name: "link-local destinations are refused", on: nft("output", "ip daddr 169.254.0.0/16 meta l4proto tcp reject with tcp reset"), off: deleteTable,

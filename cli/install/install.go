@@ -19,12 +19,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skep-project/skep/agent/hostcheck"
 	"github.com/skep-project/skep/cli/completion"
 	"github.com/skep-project/skep/cli/host"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/installdir"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"
@@ -57,7 +59,7 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; unless it is disabled, it starts with the host"},
 			&cli.BoolFlag{Name: "previous", Usage: "go back to the version before the last upgrade"},
-			&cli.BoolFlag{Name: "force", Usage: "install on a manager although the swarm or a node is too old for this version, or the swarm is too new for --previous"},
+			&cli.BoolFlag{Name: "force", Usage: "install although the swarm or a node is too old for this version, the swarm is too new for --previous, or the firewall would close published ports"},
 			&cli.BoolFlag{Name: goingBackFlag, Hidden: true},
 		},
 		Action: func(c *cli.Context) error {
@@ -125,7 +127,12 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 		return err
 	}
 	if !o.force && !o.goingBack {
-		if err := checkFloor(askSwarm(ctx)); err != nil {
+		swarm := askSwarm(ctx)
+		err := checkFloor(swarm)
+		if swarm == nil && levelOf(ctx, prefix.Program()) == featurelevel.Floor { // on a manager, the rise of the level has this check
+			err = checkPublishedPorts(hostcheck.PublishedPorts(ctx))
+		}
+		if err != nil {
 			return err
 		}
 	}

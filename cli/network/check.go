@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -74,7 +75,10 @@ func check(s *iostreams.Streams) *cli.Command {
 			if !c.Args().Present() {
 				nodes = readNodes(ctx, api)
 			}
-			hasOwnFaults := len(resp.GetFaults()) > 0
+			hasOwnFaults := slices.ContainsFunc(resp.GetFaults(), func(fault string) bool {
+				_, isOfFirewall := hostfault.ParseClosedPort(fault)
+				return !isOfFirewall
+			})
 			resp.Faults = slices.Concat(nodes.dataPathFaults(), nodes.downPeers(resp), resp.GetFaults())
 			if format := c.String("format"); format != "" {
 				err = formatter.One(s.Out, format, newReport(resp, nodes))
@@ -83,7 +87,7 @@ func check(s *iostreams.Streams) *cli.Command {
 			}
 			if n := len(resp.GetFaults()); err == nil && n > 0 {
 				err = fmt.Errorf("network check: %s found", formatter.Count(uint64(n), "fault"))
-				if c.Args().Present() || !hasOwnFaults { // only an operator changes the settings of services, or repairs other nodes
+				if c.Args().Present() || !hasOwnFaults { // only an operator changes the settings of services and firewalls, or repairs other nodes
 					return err
 				}
 				return iostreams.WithHint(err, "the daemon now corrects what it can: repeat the command to see what is left")

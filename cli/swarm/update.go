@@ -24,6 +24,7 @@ func update(s *iostreams.Streams) *cli.Command {
 		Flags: append(slices.Concat(settingFlags(false), backupFlags(), floatingFlags()),
 			externalFlag("change the address of the external CA that has the root's key"),
 			&cli.StringFlag{Name: "feature-level", Usage: "enable the `latest` features after an upgrade; managers can then no longer run older versions"},
+			&cli.BoolFlag{Name: "force", Usage: "with --feature-level, also raise the level if the firewalls of hosts then close published ports"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
 		),
 		Action: func(c *cli.Context) error {
@@ -41,6 +42,9 @@ func update(s *iostreams.Streams) *cli.Command {
 			if level := c.String("feature-level"); c.IsSet("feature-level") && level != "latest" {
 				return iostreams.UsageError(`--feature-level %q: want "latest"`, level)
 			}
+			if c.Bool("force") && !c.IsSet("feature-level") {
+				return iostreams.UsageError("--force needs --feature-level")
+			}
 			if !given && !c.IsSet("external-ca") && !c.IsSet("feature-level") {
 				return man.ShowHelp(s, c)
 			}
@@ -50,7 +54,7 @@ func update(s *iostreams.Streams) *cli.Command {
 			}
 			return conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 				if !given && !c.IsSet("external-ca") {
-					return raiseFeatureLevel(ctx, api)
+					return raiseFeatureLevel(ctx, api, c.Bool("force"))
 				}
 				defer login.close(ctx, api)
 				return change(ctx, c, api, login)
@@ -69,9 +73,9 @@ func setUpdated(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err erro
 }
 
 // raiseFeatureLevel raises the feature level to the highest that all managers support.
-func raiseFeatureLevel(ctx context.Context, api *conn.Conn) error {
+func raiseFeatureLevel(ctx context.Context, api *conn.Conn, force bool) error {
 	api.Waiting("the swarm to raise its feature level")
-	resp, err := conn.Change(ctx, api, controlv1.ControlClient.RaiseFeatureLevel, &controlv1.RaiseFeatureLevelRequest{RequestId: conn.RequestID()})
+	resp, err := conn.Change(ctx, api, controlv1.ControlClient.RaiseFeatureLevel, &controlv1.RaiseFeatureLevelRequest{RequestId: conn.RequestID(), Force: force})
 	switch {
 	case err != nil:
 		return err
@@ -104,7 +108,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFil
 			return err
 		}
 		if try == 1 && c.IsSet("feature-level") { // before the settings that need it, and after their check: it never goes down
-			if err := raiseFeatureLevel(ctx, api); err != nil {
+			if err := raiseFeatureLevel(ctx, api, c.Bool("force")); err != nil {
 				return err
 			}
 			continue

@@ -22,6 +22,8 @@ must 'the command that it prints opens the ports' "sed -n '/^firewall-ports/,/^f
 must 'firewalld gets a runtime rule' "firewall-cmd --add-port 4444/tcp"
 T=300 must 'installs, and creates a swarm' "/root/ctl install && ctl swarm init --advertise-addr $first"
 publish_ports
+n=lan must 'firewalld keeps the published port closed' "$(closed 10.99.0.2 "$first:8080")"
+must 'firewalld opens the published ports' 'for permanent in "" --permanent; do firewall-cmd $permanent --add-port={8080,5432,6379}/tcp; done'
 check_ports 'after the installation'
 must 'the runtime rule has stayed' "firewall-cmd --query-port 4444/tcp"
 must 'reloads firewalld and the sysctls, and restarts NetworkManager' "firewall-cmd --reload && sysctl --system && systemctl restart NetworkManager && nmcli connection up vm$n"

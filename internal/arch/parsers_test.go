@@ -55,7 +55,7 @@ var unfuzzed = map[string]string{
 	"agent/freezer":                        "reads a duration that the daemon has passed to its own process",
 	"manager/dispatch/netstate":            "reads addresses that package dispatch has validated, with net/netip",
 	"agent/network/nftables":               "reads the output of nft, which only root can change",
-"agent/network/hostfirewall/foreign": "reads the rules of nftables and iptables, which only root can change",
+	"agent/network/hostfirewall/foreign":   "reads the rules of nftables and iptables, which only root can change",
 	"agent/network/hostfirewall/firewalld": "reads the configuration of firewalld, which only root can change",
 	"agent/network/plan":                   "reads the names of chains that it has made itself",
 	"agent/network/router":                 "reads its own index from the kernel",

@@ -6,7 +6,10 @@
 // Invariant: the names of checks, the statuses and the JSON keys never change, because scripts and stored descriptions use them.
 package hostreport
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // The names of the checks.
 const (
@@ -29,6 +32,7 @@ const (
 	VolumePort     = "volume-port"
 	FirewallPorts  = "firewall-ports"
 	Firewall       = "firewall"
+	PublishedPorts = "published-ports"
 	Routing        = "routing"
 )
 
@@ -83,6 +87,12 @@ func (r Result) Text() string {
 		return "does not work: " + r.Reason
 	}
 	return "not checked: " + r.Reason
+}
+
+// ReasonOf returns the reason in the [Result.Text] of a problem.
+func ReasonOf(text string) string {
+	_, reason, _ := strings.Cut(text, ": ")
+	return reason
 }
 
 // Warning returns the whole result as one line, for commands that print only the problems of a host.

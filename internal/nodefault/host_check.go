@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/hostreport"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -12,6 +13,7 @@ import (
 const (
 	HostCheckFailed Code = "host_check_failed"
 	NoMemoryLimits  Code = "no_memory_limits"
+	PortsClosed     Code = "ports_closed"
 	HostLimited     Code = "host_limited"
 )
 
@@ -25,10 +27,19 @@ var hostCheckRows = []*Row{
 		Meaning: "The kernel of the host runs without the memory cgroup.",
 		Effect:  NoTasksWithMemoryLimit, Refusal: Refusal{"cannot limit memory", "cannot limit memory"},
 	}),
-	forHostProblems(func(p *modelv1.HostProblem) bool { return !p.GetBroken() }, "its host lacks a feature", Row{
+	forHostProblems(isClosedPorts, "its firewall closes published ports, as this host check shows", Row{
+		Code: PortsClosed, Severity: Info, Name: "ports closed",
+		Meaning:       "The [firewall of the host](../how-to/firewalls.md) does not admit any other machine to a published port.",
+		isConsequence: func(in Input) bool { return in.FeatureLevel == featurelevel.Floor }, // the ports are still open, see LevelObstacles
+	}),
+	forHostProblems(func(p *modelv1.HostProblem) bool { return !p.GetBroken() && !isClosedPorts(p) }, "its host lacks a feature", Row{
 		Code: HostLimited, Severity: Info, Name: "host limited",
 		Meaning: "A [check of the host](host-check.md) has found that Skep works there without a feature.",
 	}),
+}
+
+func isClosedPorts(p *modelv1.HostProblem) bool {
+	return p.GetCheck() == hostreport.PublishedPorts && !p.GetBroken()
 }
 
 func isMemoryLimits(p *modelv1.HostProblem) bool { return p.GetCheck() == hostreport.MemoryLimits }

@@ -133,8 +133,8 @@ func AdmitsEveryone(p *modelv1.PublishedPort) bool {
 	return !IsLimited(p)
 }
 
-// maxListed limits the ports and the ranges that a message names. It counts the others.
-const maxListed = 5
+// MaxListed limits the ports and the ranges that a message names. It counts the others.
+const MaxListed = 5
 
 // List names ports in a message: "port 80", or "ports 80, 53/udp".
 func List(ports []*modelv1.PublishedPort) string {
@@ -149,21 +149,22 @@ func List(ports []*modelv1.PublishedPort) string {
 	if len(texts) == 1 {
 		return "port " + texts[0]
 	}
-	return "ports " + shortList(texts)
+	return "ports " + ShortList(texts)
 }
 
 // DescribeLimits says who may connect to limited ports: "only 192.168.7.0/24 can connect to port 5432".
 func DescribeLimits(limited []*modelv1.PublishedPort) string {
-	clients := shortList(limited[0].GetFrom())
+	clients := ShortList(limited[0].GetFrom())
 	if slices.ContainsFunc(limited, func(p *modelv1.PublishedPort) bool { return !slices.Equal(p.GetFrom(), limited[0].GetFrom()) }) {
 		clients = "some clients"
 	}
 	return "only " + clients + " can connect to " + List(limited)
 }
 
-func shortList(texts []string) string {
-	if len(texts) > maxListed {
-		return fmt.Sprintf("%s and %d more", strings.Join(texts[:maxListed], ", "), len(texts)-maxListed)
+// ShortList joins the first texts, and counts the others.
+func ShortList(texts []string) string {
+	if len(texts) > MaxListed {
+		return fmt.Sprintf("%s and %d more", strings.Join(texts[:MaxListed], ", "), len(texts)-MaxListed)
 	}
 	return strings.Join(texts, ", ")
 }

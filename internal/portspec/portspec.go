@@ -35,6 +35,17 @@ func (p Port) String() string {
 	return text
 }
 
+// Protocol returns "tcp" or "udp".
+func (p Port) Protocol() string {
+	if p.UDP {
+		return "udp"
+	}
+	return "tcp"
+}
+
+// WithProtocol returns the port as firewalls write it: "80/tcp".
+func (p Port) WithProtocol() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol()) }
+
 // Check returns one error with all faults of the published ports of a service that do not depend on the
 // swarm. The template has all its networks. SwarmUse finds the ports that the swarm itself uses.
 func Check(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {

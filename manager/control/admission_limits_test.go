@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -297,6 +298,14 @@ func TestTheSwarmCheckFindsOpenPortsBehindAFirewall(t *testing.T) {
 		want := []string{"mesh: all clients can connect to port 80, although ufw on dev02 denies input", "web: all clients can connect to port 81, although ufw on dev02 denies input"}
 		if got := findings(); !slices.Equal(got, want) {
 			w.Errorf("got %q, want %q", got, want)
+		}
+		w.raiseToSeventh()
+		if got := findings(); !slices.Equal(got, want) {
+			w.Errorf("with an older agent: got %q, want %q", got, want)
+		}
+		w.redescribe(2, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Seventh })
+		if got := findings(); len(got) > 0 {
+			w.Errorf("after the upgrade: got %q, want nothing", got)
 		}
 	})
 }

@@ -23,6 +23,7 @@ package control
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -70,8 +71,8 @@ type Group interface {
 	// that. The times are 0 if there was no change.
 	CommitTimes(ctx context.Context) (commit, write time.Duration, err error)
 	// RaiseFeatureLevel raises the feature level of the cluster to the highest one that
-	// every manager supports. Only the leader can do this.
-	RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged bool, err error)
+	// every manager supports. Only the leader can do this. With force, the level also rises if that closes published ports.
+	RaiseFeatureLevel(ctx context.Context, force bool) (level uint32, unchanged bool, err error)
 }
 
 // Config configures a Server. Fields without "nil" are required.
@@ -136,6 +137,8 @@ type Server struct {
 	fetches   *rate.Limiter // see fetchRate
 	teamRates teams.Rates
 	keptPorts teams.KeptPorts
+	// portCheckTimeouts has the time at which the question about ports has last timed out, by the id of the node.
+	portCheckTimeouts sync.Map
 	// ensureServiceCA changes the whole state, also in the server for teams.
 	ensureServiceCA func(context.Context) error
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -31,7 +32,7 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 	if n := len(msg.GetChanges()); n > maxDryRunChanges {
 		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "dry run of %d changes: at most %d", n, maxDryRunChanges)
 	}
-	d := dryRun{snap: s.snapshot(), volumes: s.NewDryRun(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}
+	d := dryRun{server: s, snap: s.snapshot(), volumes: s.NewDryRun(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}
 	resp := &controlv1.TryChangesResponse{}
 	objectMissing, images := false, s.dryRunImages(ctx, d.snap, msg.GetChanges())
 	for i, change := range msg.GetChanges() {
@@ -121,6 +122,7 @@ func withoutClaims(change *controlv1.TrialChange) *controlv1.TrialChange {
 
 // A dryRun holds the state that the changes accepted so far would leave.
 type dryRun struct {
+	server  *Server
 	snap    *store.Snapshot
 	volumes *volumes.DryRun
 	// fileBytes is the size of the new secrets and configs, which snap has without their data.
@@ -143,7 +145,7 @@ func (d *dryRun) try(ctx context.Context, change *controlv1.TrialChange, image i
 		return d.snap.Try(func(tx *store.Tx) error { return tryVersion(tx, r.DeployFile, d.fileBytes) })
 	case *controlv1.TrialChange_CreateService:
 		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
-		return d.changeService(ctx, svc, r.CreateService.GetTemplate(), r.CreateService.GetStack(), func(tx *store.Tx) error {
+		return d.changeService(ctx, svc, portspec.All(svc.GetSpec(), r.CreateService.GetTemplate()), r.CreateService.GetTemplate(), r.CreateService.GetStack(), func(tx *store.Tx) error {
 			_, err := createService(tx, id.Of(svc.GetId()), r.CreateService, image)
 			return err
 		})
@@ -171,17 +173,23 @@ func (d *dryRun) updateService(ctx context.Context, msg *controlv1.UpdateService
 	if c := msg.GetTemplate().GetContainer(); c != nil && !seesValues(ctx, svc.GetSpec().GetName()) {
 		c.Env = append(c.Env, "DRY_RUN_"+id.New().String()+"=")
 	}
-	return d.changeService(ctx, svc, templateToCheck(d.snap, svc, msg), msg.GetStack(), func(tx *store.Tx) error {
+	return d.changeService(ctx, svc, portspec.All(msg.GetSpec(), msg.GetTemplate()), templateToCheck(d.snap, svc, msg), msg.GetStack(), func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, id.Of(svc.GetId()), msg, image)
 		return err
 	})
 }
 
-// changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
-func (d *dryRun) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, stack *controlv1.StackContext, change func(*store.Tx) error) (*store.Snapshot, error) {
+// changeService tries a change that gives svc some ports and the template next, and then compares these with what the nodes have.
+func (d *dryRun) changeService(ctx context.Context, svc *modelv1.Service, ports []*modelv1.PublishedPort, next *modelv1.TaskTemplate, stack *controlv1.StackContext,
+	change func(*store.Tx) error) (*store.Snapshot, error) {
 	return d.snap.Try(func(tx *store.Tx) error {
 		if err := change(tx); err != nil || len(d.brokenRules) > 0 {
 			return err
+		}
+		if rpc.MayOperate(ctx) { // a viewer cannot scan the ports of the hosts
+			if err := d.server.refuseListeners(ctx, d.snap, tx.Snapshot, id.Of(svc.GetId()), ports); err != nil {
+				return err
+			}
 		}
 		return inSetting(volumesSetting, d.volumes.CheckAndPin(ctx, tx, svc, next, stack))
 	})

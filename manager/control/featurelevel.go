@@ -2,9 +2,12 @@ package control
 
 import (
 	"context"
+	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -27,6 +30,9 @@ func featureLevelStatus(snap *store.Snapshot) *controlv1.FeatureLevelStatus {
 		}
 	}
 	for n := range snap.Nodes() {
+		for _, reason := range nodefault.LevelObstacles(snap.Cluster(), n.GetDescription()) {
+			status.Obstacles = append(status.Obstacles, display.NodeName(n)+": "+reason)
+		}
 		has := featurelevel.OfNode(n.GetDescription())
 		if has >= level {
 			continue
@@ -34,6 +40,9 @@ func featureLevelStatus(snap *store.Snapshot) *controlv1.FeatureLevelStatus {
 		if status.NodesBelowCount++; len(status.GetNodesBelow()) < maxNodesBelow {
 			status.NodesBelow = append(status.NodesBelow, nodeFeatureLevel(n, n.GetId(), has))
 		}
+	}
+	if slices.Sort(status.GetObstacles()); len(status.GetObstacles()) > 0 {
+		status.RaisedAt, status.Obstacles = 0, status.GetObstacles()[:min(maxNodesBelow, len(status.GetObstacles()))]
 	}
 	return status
 }
@@ -46,8 +55,8 @@ func nodeFeatureLevel(n *modelv1.Node, x []byte, level uint32) *controlv1.NodeFe
 
 // RaiseFeatureLevel raises the feature level of the cluster to the highest one that every
 // manager supports. The level never falls, so the call needs no request id.
-func (s *Server) RaiseFeatureLevel(ctx context.Context, _ *controlv1.RaiseFeatureLevelRequest) (*controlv1.RaiseFeatureLevelResponse, error) {
-	level, unchanged, err := s.cfg.Group.RaiseFeatureLevel(ctx)
+func (s *Server) RaiseFeatureLevel(ctx context.Context, msg *controlv1.RaiseFeatureLevelRequest) (*controlv1.RaiseFeatureLevelResponse, error) {
+	level, unchanged, err := s.cfg.Group.RaiseFeatureLevel(ctx, msg.GetForce())
 	if err != nil {
 		return nil, err
 	}

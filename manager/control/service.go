@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -63,15 +64,25 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateServiceRequest) (*controlv1.CreateServiceResponse, error) {
 	var warnings []string
 	var image imageAnswer
-	newID := func(snap *store.Snapshot) (id.ID, error) {
-		image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryNewImage(snap, nil, msg.GetTemplate(), msg.GetRegistryAuth()))
-		return id.New(), cmp.Or(s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate()), s.prepareIdentity(ctx, msg.GetTemplate()))
-	}
-	a, aboutData, err := s.ChangeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
+	var before *store.Snapshot
+	create := func(tx *store.Tx, x id.ID) (err error) {
 		warnings, err = createService(tx, x, msg, image)
 		return err
-	})
-	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
+	}
+	newID := func(snap *store.Snapshot) (id.ID, error) {
+		before = snap
+		image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryNewImage(snap, nil, msg.GetTemplate(), msg.GetRegistryAuth()))
+		x := id.New()
+		if err := cmp.Or(s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate()), s.prepareIdentity(ctx, msg.GetTemplate())); err != nil {
+			return x, err
+		}
+		return x, s.refuseListenersOf(ctx, snap, x, portspec.All(msg.GetSpec(), msg.GetTemplate()), create)
+	}
+	a, aboutData, err := s.ChangeService(ctx, msg, newID, create)
+	if err != nil {
+		return nil, err
+	}
+	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: slices.Concat(warnings, aboutData, s.closedPortWarnings(ctx, before, a.Object))}, nil
 }
 
 func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, image imageAnswer) (warnings []string, err error) {
@@ -88,6 +99,12 @@ func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, i
 // also roll back to the previous revision or release.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	checked, image := msg, imageAnswer{}
+	var changed, warnings []string
+	var before *store.Snapshot
+	update := func(tx *store.Tx, x id.ID) (err error) {
+		changed, warnings, err = applyUpdate(tx, x, checked, image)
+		return err
+	}
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		svc, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
@@ -95,20 +112,21 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 			image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg))
 			checked = s.withoutFormerPlatforms(ctx, snap, svc, msg)
 		}
+		if before = snap; err == nil && !msg.GetRollback() {
+			err = s.refuseListenersOf(ctx, snap, id.Of(svc.GetId()), portspec.All(msg.GetSpec(), msg.GetTemplate()), update)
+		}
 		return id.Of(svc.GetId()), err
 	}
-	var changed, warnings []string
-	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
-		changed, warnings, err = applyUpdate(tx, x, checked, image)
-		return err
-	})
+	a, aboutData, err := s.ChangeService(ctx, msg, find, update)
 	if err != nil {
 		return nil, err
 	}
 	if a.Repeated {
 		return &controlv1.UpdateServiceResponse{Id: a.Object.Bytes(), Version: a.Index}, nil
 	}
-	return &controlv1.UpdateServiceResponse{Id: a.Object.Bytes(), Version: s.snapshot().Service(a.Object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: append(warnings, aboutData...)}, nil
+	resp := &controlv1.UpdateServiceResponse{Id: a.Object.Bytes(), Version: s.snapshot().Service(a.Object).GetMeta().GetVersion(), DefaultsChanged: changed}
+	resp.Warnings = slices.Concat(warnings, aboutData, s.closedPortWarnings(ctx, before, a.Object))
+	return resp, nil
 }
 
 // applyUpdate applies msg to a service. changed describes the defaults that it gets.

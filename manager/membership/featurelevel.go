@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -17,8 +18,8 @@ import (
 )
 
 // UpdateFeatureLevel records which feature level each manager supports. It raises the
-// cluster's level when all managers have supported the next one for long enough. The leader
-// calls it repeatedly.
+// cluster's level when all managers have supported the next one for long enough, unless that would close
+// published ports. The leader calls it repeatedly.
 func (s *Server) UpdateFeatureLevel(ctx context.Context) error {
 	leave, err := s.lockChange(ctx) // it writes whole member records, which a membership change also does
 	if err != nil {
@@ -30,6 +31,9 @@ func (s *Server) UpdateFeatureLevel(ctx context.Context) error {
 	}
 	snap := s.cfg.Store.Snapshot()
 	if at, ok := snap.ManagerFeatureLevels().RaiseAt(snap.Cluster()); !ok || at.After(snap.Now()) {
+		return nil
+	}
+	if hasReportedObstacle(snap) || len(s.askForObstacles(ctx, snap)) > 0 {
 		return nil
 	}
 	return s.raiseFeatureLevel(ctx, snap)
@@ -59,8 +63,8 @@ func (s *Server) recordLevels(ctx context.Context) error {
 
 // RaiseFeatureLevel raises the cluster to the highest level that every manager supports.
 // It skips the waiting time in which a downgrade is still possible. It returns the level,
-// and whether the cluster already had it.
-func (s *Server) RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged bool, err error) {
+// and whether the cluster already had it. Without force, it refuses to close published ports.
+func (s *Server) RaiseFeatureLevel(ctx context.Context, force bool) (level uint32, unchanged bool, err error) {
 	leave, err := s.lockChange(ctx)
 	if err != nil {
 		return 0, false, err
@@ -76,6 +80,12 @@ func (s *Server) RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged
 				known.Newest, known.Common, managersAt(snap, known.Common)), "upgrade them first, then repeat the command")
 		}
 		return snap.FeatureLevel(), true, nil
+	}
+	if !force {
+		if obstacles := s.askForObstacles(ctx, snap); len(obstacles) > 0 {
+			return 0, false, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "raise the feature level: published ports would obey the firewalls of the hosts, and these would close: %s",
+				strings.Join(obstacles, "; ")), `"ctl host check" on each of these hosts prints the commands that open the ports; if they should be closed, repeat the command with --force`)
+		}
 	}
 	if err := s.raiseFeatureLevel(ctx, snap); err != nil {
 		return 0, false, err

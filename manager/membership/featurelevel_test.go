@@ -78,16 +78,16 @@ func TestAnOperatorRaisesTheLevelAtOnce(t *testing.T) {
 	t.Parallel()
 	for old := featurelevel.Floor; old < version.FeatureLevel; old++ {
 		f := upgradable(t, old)
-		if level, unchanged, err := f.RaiseFeatureLevel(t.Context()); level != old || !unchanged || err != nil {
+		if level, unchanged, err := f.RaiseFeatureLevel(t.Context(), false); level != old || !unchanged || err != nil {
 			t.Errorf("before the upgrade: level %d, unchanged %v, %v; want %d, unchanged", level, unchanged, err, old)
 		}
 		f.describes(1, "new", old+1)
-		_, _, err := f.RaiseFeatureLevel(t.Context())
+		_, _, err := f.RaiseFeatureLevel(t.Context(), false)
 		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "dev02") || !strings.Contains(rpc.HintOf(err), "upgrade") {
 			t.Errorf("with dev02 not upgraded: %v (hint %q), want a refusal that names it", err, rpc.HintOf(err))
 		}
 		f.describes(2, "new", old+1)
-		if level, unchanged, err := f.RaiseFeatureLevel(t.Context()); level != old+1 || unchanged || err != nil {
+		if level, unchanged, err := f.RaiseFeatureLevel(t.Context(), false); level != old+1 || unchanged || err != nil {
 			t.Errorf("after the upgrade: level %d, unchanged %v, %v; want %d", level, unchanged, err, old+1)
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
@@ -102,7 +103,9 @@ type Config struct {
 	Ping func(ctx context.Context, node id.ID, address string) error
 	// CommitTimes returns how long this manager takes to commit a change.
 	CommitTimes func() *raftv1.CommitTimesResponse
-	Log         *slog.Logger
+	// CallNode sends a request to the agent of a node, and stores its answer in response. May be nil.
+	CallNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error
+	Log      *slog.Logger
 }
 
 // A Server handles the requests of nodes that join or leave the group, and runs the

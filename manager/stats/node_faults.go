@@ -2,6 +2,7 @@ package stats
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
@@ -41,4 +42,19 @@ func NodeFaults(snap *store.Snapshot, now time.Time, reachability func(raftID ui
 // nodeName returns the value of the label node.
 func nodeName(n *modelv1.Node) string {
 	return cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), id.ID(n.GetId()).String())
+}
+
+// A LevelObstacle is a reason why the feature level does not rise automatically.
+type LevelObstacle struct{ Node, Reason string }
+
+// LevelObstacles returns the obstacles of all nodes, each once.
+func LevelObstacles(snap *store.Snapshot) (all []LevelObstacle) {
+	for n := range snap.Nodes() {
+		for _, reason := range nodefault.LevelObstacles(snap.Cluster(), n.GetDescription()) {
+			if o := (LevelObstacle{nodeName(n), reason}); !slices.Contains(all, o) {
+				all = append(all, o)
+			}
+		}
+	}
+	return all
 }

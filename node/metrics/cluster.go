@@ -62,6 +62,15 @@ var clusterMetrics = []metric{
 				send(1, fault.Node, string(fault.Code), fault.Severity.String())
 			}
 		}),
+	values(prometheus.GaugeValue, "cluster_feature_level_obstacle", "1 for each reason why the next feature level would close published ports of a node.", []string{"node", "reason"},
+		func(f *Sample, send emit) {
+			if f.Manager == nil {
+				return
+			}
+			for _, o := range f.Manager.LevelObstacles {
+				send(1, o.Node, o.Reason)
+			}
+		}),
 	values(prometheus.GaugeValue, "cluster_nodes_availability", "Nodes of the swarm by availability.", []string{"availability"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Availability })),
 	values(prometheus.GaugeValue, "cluster_certificates", "Certificates of nodes by state: good, late (renewal overdue) or expired.", []string{"state"},

@@ -41,6 +41,7 @@ func fullSample() Sample {
 	m.Objects.FailingAddresses = map[string]int{"192.0.2.10": 1}
 	m.Objects.SickNodes = map[string]string{"dev03": "disk"}
 	m.NodeFaults = []stats.NodeFault{{Node: "dev03", Code: "cloned"}}
+	m.LevelObstacles = []stats.LevelObstacle{{Node: "dev03", Reason: "ufw"}}
 	m.Objects.ScheduledJobs = map[string]stats.ScheduledJob{"backup": {LastSuccess: time.Unix(1e9, 0), MissedRuns: 2}}
 	m.RootRotation = &controlv1.RotationView{Stragglers: []*modelv1.RootStraggler{{Name: "w1"}}}
 	m.IssuerKeyAges = map[string]time.Duration{"github": time.Hour}

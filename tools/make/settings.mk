@@ -33,7 +33,7 @@ BUILD_PACKAGES := gcc=gcc pkg-config=pkg-config /usr/include/stdlib.h=libc6-dev 
 NODE_PACKAGES  := nft=nftables
 LAB_PACKAGES   := $(NODE_PACKAGES) ip=iproute2 busybox=busybox-static mkfs.ext4=e2fsprogs mount=mount redis-cli=redis-tools
 TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh mandoc=mandoc col=bsdextrautils systemd-analyze=systemd openssl=openssl \
-	curl=curl mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
+	curl=curl mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs iptables-legacy=iptables ufw=ufw ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
 DOCS_PACKAGES    := mkdocs=mkdocs /usr/share/doc/mkdocs-material=mkdocs-material
 

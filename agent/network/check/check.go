@@ -1,7 +1,8 @@
 // Package check explains in sentences why the packets of containers do not arrive, for "ctl network check".
 //
 // [New] answers what the state alone shows. If [Inspection.NeedsKernel], pass the plan and an [Observation] to
-// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.AskFirewalld], [Inspection.Ping], [Inspection.ProbeHost] and
+// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.AskFirewalld], [Inspection.AskInputRules],
+// [Inspection.Ping], [Inspection.ProbeHost] and
 // [Inspection.Response]. [ProbeNodes] connects to the other nodes as a client.
 //
 // Package router reads the kernel and corrects the differences.

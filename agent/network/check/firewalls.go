@@ -3,8 +3,10 @@ package check
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/agent/network/hostfirewall"
 	"github.com/skep-project/skep/agent/network/hostfirewall/firewalld"
 	"github.com/skep-project/skep/agent/network/hostfirewall/foreign"
+	"github.com/skep-project/skep/agent/network/plan"
 )
 
 // refusalFaults returns why the firewalls of other programs refuse all packets of containers.
@@ -43,7 +45,6 @@ func uncheckedRules(report foreign.Report, servesPorts bool) (parts []string) {
 			parts = append(parts, fmt.Sprintf(format, someOf(names)))
 		}
 	}
-	add("who may connect to published ports: they pass the default of %s, so only a rule that refuses a client limits them", report.Passed)
 	add("which connections of containers and to published ports the rules of the host refuse: see %s", report.Filtering)
 	if servesPorts {
 		add("whether the prerouting rules in %s admit other machines to published ports: try a port from a client", report.Prerouting)
@@ -66,5 +67,24 @@ func (i *Inspection) AskFirewalld(read func() firewalld.Status) {
 	}
 	if i.firewalld.IsStrict && !i.leadsOutOfSwarm() {
 		add("firewalld rejects connections to published ports, because /etc/firewalld/firewalld.conf has StrictForwardPorts=yes; set it to no, and reload firewalld")
+	}
+}
+
+// AskInputRules adds the published ports that the input rules of the host keep from all other machines. It calls read only if the
+// ports obey such rules, and the check concerns the whole node.
+func (i *Inspection) AskInputRules(read func() []hostfirewall.Closed) {
+	switch {
+	case i.from != "" || i.have.Input == plan.InputIgnored:
+	case i.have.Input == plan.InputClosed:
+		const text = `all published ports are closed, because the kernel cannot apply the input rules of the host to them: run "ctl host check"`
+		i.faults = append(i.faults, fault{text: text, outside: true})
+	default:
+		for _, c := range read() {
+			text := c.Fault().Sentence()
+			if c.Fix != "" {
+				text += "; to admit all clients, run: " + c.Fix
+			}
+			i.faults = append(i.faults, fault{text: text, outside: true})
+		}
 	}
 }

@@ -39,7 +39,9 @@ type Observation struct {
 	RouterTables, WantRouterTables nftables.Tables
 	HostTables, WantHostTables     nftables.Tables
 	// Firewalls describes how the firewalls of other programs treat the packets of containers.
-	Firewalls  foreign.Report
+	Firewalls foreign.Report
+	// Input is how published ports get the verdict of the input rules.
+	Input      plan.InputMode
 	Encryption localv1.LinkEncryption
 	// Handshakes contains the last handshake with each peer; nil if the tunnel does not run.
 	Handshakes map[wgtypes.Key]time.Time

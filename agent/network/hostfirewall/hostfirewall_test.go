@@ -202,12 +202,8 @@ func TestTheAddressOfTheNodeSelectsTheLink(t *testing.T) {
 	}
 }
 
-func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
+func TestSettingsOfFirewalldThatBlockContainersAreNamed(t *testing.T) {
 	t.Parallel()
-	const (
-		client = `rule family="ipv4" source address="192.0.2.1" drop`
-		direct = "-o skep0 -s 192.0.2.1/32 -m conntrack --ctstate NEW -j DROP"
-	)
 	public := func(rules ...string) map[string]firewalld.Zone {
 		return map[string]firewalld.Zone{"public": {Target: "default", RichRules: rules}}
 	}
@@ -219,34 +215,12 @@ func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
 		// want contains a part of each problem, followed by its fix.
 		want []string
 	}{
-		"a client":                    {firewalld.Config{Zones: public(client)}, []string{"firewall-cmd --direct --add-rule ipv4 filter FORWARD 0 " + direct + " && firewall-cmd --permanent"}},
-		"a client with a direct rule": {config: firewalld.Config{Zones: public(client), Direct: []firewalld.DirectRule{{Chain: "FORWARD", Arguments: strings.Fields(direct)}}}},
-		"some ports": {firewalld.Config{Zones: public(`rule family="ipv6" source NOT address="2001:db8::/32" port port="80-81" protocol="tcp" reject`)},
-			[]string{"ipv6 filter FORWARD 0 -o skep0 ! -s 2001:db8::/32 -m conntrack --ctstate NEW -p tcp --dport 80:81 -j DROP"}},
-		"an ipset": {firewalld.Config{Zones: public(`rule source ipset="bad" drop`)}, []string{`"from="`}},
-		"rules with another purpose": {config: firewalld.Config{Zones: public(`rule family="ipv4" source address="192.0.2.1" service name="ssh" reject`,
-			`rule family="ipv4" source address="169.254.77.2" drop`, `rule family="ipv4" source address="192.0.2.1" accept`)}},
-		"the zone drop": {firewalld.Config{Zones: map[string]firewalld.Zone{"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}}}}, []string{direct}},
-		"the zone drop with a log": {firewalld.Config{Zones: map[string]firewalld.Zone{
-			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule family="ipv4" source address="192.0.2.1" log`}},
-		}}, []string{direct}},
-		"the zone drop with an open port": {firewalld.Config{Zones: map[string]firewalld.Zone{
-			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule service name="http" accept`}},
-		}}, []string{"the target DROP of the zone drop "}},
-		"a link in the zone block": {firewalld.Config{Zones: map[string]firewalld.Zone{"block": {Target: "%%REJECT%%", Interfaces: []string{"eth0"}}}},
-			[]string{"the target REJECT of the zone block "}},
-		"a default zone that drops":            {firewalld.Config{Zones: map[string]firewalld.Zone{"public": {Target: "DROP"}}}, []string{"the target DROP of the zone public "}},
-		"a policy that rejects clients":        {firewalld.Config{Zones: public(), Policies: rejecting("public", "ANY")}, []string{"the target REJECT of the policy own "}},
+		"a rule that drops a client":           {config: firewalld.Config{Zones: public(`rule family="ipv4" source address="192.0.2.1" drop`)}},
 		"a policy that rejects between others": {config: firewalld.Config{Zones: public(), Policies: rejecting("public", "dmz")}},
 		"a policy that rejects everything": {firewalld.Config{Zones: public(), Policies: rejecting("ANY", "ANY")},
-			[]string{"the policy own of firewalld refuses all their packets", "the target REJECT of the policy own "}},
+			[]string{"the policy own of firewalld refuses all their packets"}},
 		"strict":                    {firewalld.Config{Zones: public(), Rules: foreign.Firewalld{IsStrict: true}}, []string{"StrictForwardPorts=no"}},
 		"a reload that keeps links": {firewalld.Config{Zones: public(), RestoresLinks: true}, []string{"FlushAllOnReload=no firewall-cmd --reload"}},
-		"policies": {firewalld.Config{Zones: map[string]firewalld.Zone{"skep": {}}, Policies: map[string]firewalld.Policy{
-			"in":  {Ingress: []string{"ANY"}, Zone: firewalld.Zone{RichRules: []string{client}}},
-			"out": {Ingress: []string{"skep"}, Zone: firewalld.Zone{RichRules: []string{`rule service name="smtp" drop`}}},
-		}}, []string{"in the policy in "}},
-		"many rules": {firewalld.Config{Zones: public(slices.Repeat([]string{client}, maxRules+2)...)}, append(slices.Repeat([]string{client}, maxRules), "either: 2")},
 		"a chosen zone without a way out": {firewalld.Config{Zones: map[string]firewalld.Zone{"dmz": {Target: "default", Interfaces: []string{"skep0"}}}},
 			[]string{"--add-ingress-zone=dmz"}},
 	} {

@@ -23,20 +23,20 @@ const Outside = "10.99.0.200"
 
 // A LAN connects hosts by a bridge. Every host is a network namespace, so nothing leaves this machine.
 type LAN struct {
-	t      *testing.T
+	t      testing.TB
 	Bridge *netns.Namespace // has the link "br0", and "pN" to the machine with the address 10.99.0.N
 	// Outside is a machine that belongs to no swarm.
 	Outside *netns.Namespace
 }
 
 // NeedKernel skips a test without root or without the program nft.
-func NeedKernel(t *testing.T) {
+func NeedKernel(t testing.TB) {
 	t.Helper()
 	testenv.Need(t, testenv.Root, "nft")
 }
 
 // NewLAN returns a LAN without hosts, or skips the test as NeedKernel does.
-func NewLAN(t *testing.T) *LAN {
+func NewLAN(t testing.TB) *LAN {
 	t.Helper()
 	NeedKernel(t)
 	l := &LAN{t: t, Bridge: NewNamespace(t)}
@@ -76,7 +76,7 @@ func (l *LAN) ConnectHost(node uint32) *netns.Namespace {
 }
 
 // NewNamespace returns a new network namespace. It ends with the test.
-func NewNamespace(t *testing.T) *netns.Namespace {
+func NewNamespace(t testing.TB) *netns.Namespace {
 	t.Helper()
 	var f *os.File
 	must(t, netns.DoNew(func() (err error) {
@@ -116,6 +116,9 @@ func Untouched(ctx context.Context, host *netns.Namespace, runDir string) error 
 		}
 		if value, err := netns.Sysctl("ipv6/conf/all/forwarding"); value != "0" {
 			return fmt.Errorf("forwarding of IPv6: %q, %w; want 0", value, err)
+		}
+		if filters, err := netlink.FilterList(links[0], netlink.HANDLE_MIN_EGRESS); err != nil || len(filters) > 0 {
+			return fmt.Errorf("%d filters on %s, %w; want none", len(filters), links[0].Attrs().Name, err)
 		}
 		for _, family := range []string{"ip", "ip6"} {
 			if err := Nft(ctx, "list table "+family+" skep"); err == nil {

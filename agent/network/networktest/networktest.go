@@ -20,7 +20,7 @@ import (
 const Timeout = 20 * time.Second
 
 // Eventually waits until f returns nil. After Timeout, it fails the test with the last error.
-func Eventually(t *testing.T, f func() error) {
+func Eventually(t testing.TB, f func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
@@ -35,7 +35,7 @@ func Eventually(t *testing.T, f func() error) {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -23,12 +23,14 @@ type Swarm struct {
 	Encryption      modelv1.DataPathEncryption
 	Port, MTU       uint32 // of the packets between hosts, 0 for the default
 	ChecksAddresses bool
-	ResetAfter      time.Duration
-	Hosts           map[uint32]string
-	IPv6            map[uint32]string // the other addresses of some hosts
-	Networks        []*dispatchv1.Network
-	Tasks           []*dispatchv1.NetworkTask
-	Services        []*dispatchv1.NetworkService
+	// IgnoresInput is true for a swarm whose ports do not obey the input rules of hosts.
+	IgnoresInput bool
+	ResetAfter   time.Duration
+	Hosts        map[uint32]string
+	IPv6         map[uint32]string // the other addresses of some hosts
+	Networks     []*dispatchv1.Network
+	Tasks        []*dispatchv1.NetworkTask
+	Services     []*dispatchv1.NetworkService
 	// PortsOnly contains the nodes without a network. They only forward published ports.
 	PortsOnly map[uint32]bool
 	Keys      map[uint32]sealed.Secret
@@ -70,7 +72,8 @@ func publicBytes(private sealed.Secret) []byte {
 // StateOf returns the state that the managers send to a node.
 func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 	out := &dispatchv1.NetworkState{
-		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU, ChecksAddresses: s.ChecksAddresses, ResetAfter: int64(s.ResetAfter)},
+		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU, ChecksAddresses: s.ChecksAddresses, ResetAfter: int64(s.ResetAfter),
+			ObeysInput: !s.IgnoresInput},
 		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services, Teams: s.Teams, Hosts: s.AllHosts,
 	}
 	for address, candidates := range s.Floating {

@@ -51,7 +51,9 @@ func TestAnEventTellsWhoseRulesHaveChanged(t *testing.T) {
 
 func TestChangesOfElementsAreNoEvent(t *testing.T) {
 	host, s := subscribeToTwoTables(t)
-	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "add element inet other banned { 192.0.2.1 }; add set inet other more { type ipv4_addr; }") }))
+	must(t, host.Do(func() error {
+		return networktest.Nft(t.Context(), "add element inet other banned { 192.0.2.1 }; add set inet other more { type ipv4_addr; }")
+	}))
 	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "flush chain ip skep input") }))
 	if got, err := s.Next(); got != (Event{Own: true}) {
 		t.Errorf("the first event is %+v, %v; want that of the later change of a chain", got, err)
@@ -64,7 +66,9 @@ func TestLostEventsCountAsAChangeOfAllTables(t *testing.T) {
 	for i := range 30_000 { // their events have megabytes
 		many = append(many, fmt.Sprintf("10.0.%d.%d", i/256, i%256))
 	}
-	must(t, host.Do(func() error { return networktest.Nft(t.Context(), "add element inet other banned { "+strings.Join(many, ", ")+" }") }))
+	must(t, host.Do(func() error {
+		return networktest.Nft(t.Context(), "add element inet other banned { "+strings.Join(many, ", ")+" }")
+	}))
 	if got, err := s.Next(); got != lostEvents {
 		t.Errorf("got %+v, %v; want %+v", got, err, lostEvents)
 	}

@@ -65,9 +65,13 @@ func parseTable(ruleset, family string) Table {
 	return parts
 }
 
-// sortElements sorts the elements of a set or map. The kernel lists them in any order.
+// sortElements sorts the elements of a set or map. The kernel lists them in any order. It omits those of a set that
+// packets fill.
 func sortElements(content string) string {
 	before, elements, has := strings.Cut(content, "elements = {")
+	if strings.Contains(before, "\ttimeout ") {
+		return strings.TrimSpace(before)
+	}
 	if !has {
 		return content
 	}

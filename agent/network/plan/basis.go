@@ -21,6 +21,7 @@ type Basis struct {
 	Key      sealed.Secret  // the private key for WireGuard; zero if the host cannot encrypt
 	Underlay Underlay
 	IPv6     IPv6Host
+	Input    InputMode
 	// HadTeams keeps the rules for teams after their last task, because a router can lose packets when its rules change.
 	HadTeams bool
 	// tunnels contains those of the plan. It is nil until Difference needs them.
@@ -42,21 +43,22 @@ func (b *Basis) Plan() Plans {
 	p := Plans{o, planIPv6(s, o, b.Underlay, b.IPv6)}
 	b.addTeams(&p, s)
 	p.addHosts(s, b.Underlay)
-	p.addWayThroughHost(b.Underlay)
+	b.addWayThroughHost(&p)
 	p.addLimits(s)
 	p.addLimitedNodes(s)
 	return p
 }
 
-// addWayThroughHost adds the rules with which the host routes and probes the connections to published ports.
-func (p *Plans) addWayThroughHost(u Underlay) {
-	p.addStandIns(u.StandIns)
+// addWayThroughHost adds the rules with which the host filters, routes and probes the connections to published ports.
+func (b *Basis) addWayThroughHost(p *Plans) {
+	p.addInputRules(b.Input)
+	p.addStandIns(b.Underlay.StandIns)
 	p.addProbe()
 }
 
 // HasHostOf reports whether packets leave and reach the host in the same way for both.
 func (b *Basis) HasHostOf(other *Basis) bool {
-	return reflect.DeepEqual(b.Underlay, other.Underlay) && reflect.DeepEqual(b.IPv6, other.IPv6)
+	return reflect.DeepEqual(b.Underlay, other.Underlay) && reflect.DeepEqual(b.IPv6, other.IPv6) && b.Input == other.Input
 }
 
 // LocalAddresses returns the addresses of the attached containers.
@@ -108,8 +110,8 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 	before.IPv6, after.IPv6 = planIPv6(was, before.IPv4, b.Underlay, b.IPv6), planIPv6(is, after.IPv4, next.Underlay, next.IPv6)
 	b.addTeams(&before, was)
 	next.addTeams(&after, is)
-	before.addWayThroughHost(b.Underlay)
-	after.addWayThroughHost(next.Underlay)
+	b.addWayThroughHost(&before)
+	next.addWayThroughHost(&after)
 	before.addLimits(was)
 	after.addLimits(is)
 	return before, after, nil

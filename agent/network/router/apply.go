@@ -53,7 +53,7 @@ const tcpTimeoutClose = "netfilter/nf_conntrack_tcp_timeout_close"
 // apply compares all objects of the kernel with the plan, and corrects them. It returns the result for each connected task.
 func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, error) {
 	s := c.avoiding
-	r.ipv6Err, r.tunnelErr, r.copiesErr = nil, nil, nil
+	r.ipv6Err, r.tunnelErr, r.copiesErr, r.filtersErr = nil, nil, nil, nil
 	if !s.NeedsRouter() {
 		return nil, r.Remove(ctx)
 	}
@@ -78,7 +78,11 @@ func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, err
 	if u.StandIns, err = r.prepareRouting(ctx, host, s); err != nil { // before the rules that use the routes
 		return nil, err
 	}
-	next := &plan.Basis{State: s, Attached: c.Attached, Key: r.key, Underlay: u, IPv6: clients, HadTeams: r.hadTeams}
+	input, err := r.prepareInput(ctx, host, s)
+	if err != nil {
+		return nil, err
+	}
+	next := &plan.Basis{State: s, Attached: c.Attached, Key: r.key, Underlay: u, IPv6: clients, Input: input, HadTeams: r.hadTeams}
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
 	}
@@ -167,7 +171,7 @@ func (r *Router) hostHasChanged() bool {
 	}
 	changed := false
 	err := netns.Do(r.cfg.HostNamespace, func() error {
-		changed = !r.hostFirewall.IsCurrent() || foreign.ReadLegacyLayout() != r.legacyLayout
+		changed = !r.hostFirewall.IsCurrent() || foreign.ReadLegacyLayout() != r.legacyLayout || r.replayFiltersDiffer()
 		for name, want := range r.hostSettings {
 			value, err := netns.Sysctl(name)
 			changed = changed || err != nil || value != want // the link can be gone

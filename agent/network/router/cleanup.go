@@ -77,8 +77,10 @@ func (c *cleanup) changesPorts() bool {
 
 // Complete does the part of the last update for which no container waits: it deletes the connections that would go on to a
 // wrong place. It also returns the errors of the update on which only some connections depend: those over IPv6, and those of the
-// host's routing rules.
-func (r *Router) Complete() error { return errors.Join(r.ipv6Err, r.copiesErr, r.cleanUp()) }
+// host's routing rules and filters.
+func (r *Router) Complete() error {
+	return errors.Join(r.ipv6Err, r.copiesErr, r.filtersErr, r.cleanUp())
+}
 
 // cleanUp completes the last update. If it fails, the next update compares all objects.
 func (r *Router) cleanUp() error {

@@ -16,7 +16,9 @@ import (
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/sockets"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // nameserverPort is the port at which the host keeps its own loopback addresses, see plan/host.nft.
@@ -99,6 +101,34 @@ func (s socket) competesWith(want plan.Ruleset) bool {
 	return isShadowed && !s.isNameserver()
 }
 
+// ListenersAmong returns the processes of this host that would lose clients if a service published the ports.
+func ListenersAmong(ports []*modelv1.PublishedPort) (found []*dispatchv1.CheckPortsResponse_Listener, err error) {
+	byProtocol, indexes := map[string][]socket{}, map[string]int{} // the latter by inode
+	for i, p := range ports {
+		protocol := portspec.Of(p).Protocol()
+		if _, listed := byProtocol[protocol]; !listed {
+			if byProtocol[protocol], err = listSockets(protocol); err != nil {
+				return nil, err
+			}
+		}
+		for _, s := range byProtocol[protocol] {
+			isShadowed := !portspec.IsLoopbackOnly(p) || s.reach()&plan.LoopbackAddresses != 0
+			if uint32(s.Number) == p.GetPublished() && isShadowed && !s.isNameserver() {
+				indexes[s.inode] = i
+			}
+		}
+	}
+	if len(indexes) == 0 {
+		return nil, nil
+	}
+	inodes := slices.Sorted(maps.Keys(indexes))
+	names := processNames(inodes)
+	for _, inode := range inodes {
+		found = append(found, &dispatchv1.CheckPortsResponse_Listener{Port: uint32(indexes[inode]), Process: names[inode]})
+	}
+	return found, nil
+}
+
 // observeSockets finds the sockets of the host's processes with the port of the tunnel or with a published one. want
 // contains the planned rules of the host. The caller's thread is in the host's namespace.
 func observeSockets(o *check.Observation, tunnelPort uint16, want plan.Ruleset) error {
@@ -118,7 +148,7 @@ func observeSockets(o *check.Observation, tunnelPort uint16, want plan.Ruleset) 
 		}
 	}
 	if len(published) > 0 {
-		o.Listeners = listenersOf(published, processNames(published), want)
+		o.Listeners = listenersOf(published, processNames(slices.Collect(maps.Keys(published))), want)
 	}
 	return nil
 }
@@ -171,9 +201,9 @@ func listenersOf(ports map[string]state.NodePort, processes map[string]string, w
 }
 
 // processNames names a process for each of the given sockets. The keys are the inodes.
-func processNames(ports map[string]state.NodePort) map[string]string {
+func processNames(inodes []string) map[string]string {
 	names := map[string]string{}
-	for inode, p := range ProcessesWith(slices.Collect(maps.Keys(ports))...) {
+	for inode, p := range ProcessesWith(inodes...) {
 		if name, err := p.Comm(); err == nil {
 			names[inode] = fmt.Sprintf("process %s (%d)", name, p.PID)
 		}

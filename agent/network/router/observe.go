@@ -89,8 +89,8 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	if err != nil {
 		return want, err
 	}
-	u.StandIns, have.StandIns, have.Address = routing.standIns, routing.standIns, u.Address
-	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, HadTeams: r.hadTeams}
+	u.StandIns, have.StandIns, have.Address, have.Input = routing.standIns, routing.standIns, u.Address, r.input.mode
+	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, Input: r.input.mode, HadTeams: r.hadTeams}
 	if !r.supportsIPv6(ctx) {
 		return basis.Plan().IPv4, host.Do(func() error { return observeHostTables(ctx, have, "ip") })
 	}

@@ -68,6 +68,8 @@ type Config struct {
 	Log *slog.Logger
 	// HostNamespace is the path of the host's network namespace. Empty: that of the process.
 	HostNamespace string
+	// ReplayFault replaces the function of that name in tests. May be nil.
+	ReplayFault func(context.Context) error
 }
 
 func (c Config) namespace(name string) string { return filepath.Join(c.RunDir, "netns", name) }
@@ -118,6 +120,9 @@ type Router struct {
 	routing *hostRouting
 	// copiesErr is why the last apply could not copy the host's routing rules.
 	copiesErr error
+	input     inputFirewall
+	// filtersErr is why the last apply could not correct the filters of replay.go.
+	filtersErr error
 	// acceptsStandIns is true if the kernel has accepted the rules for stand-ins. standInsFailed is the time of the last failure.
 	acceptsStandIns bool
 	standInsFailed  time.Time
@@ -148,6 +153,9 @@ type Router struct {
 func New(cfg Config) *Router {
 	if cfg.HostNamespace == "" {
 		cfg.HostNamespace = netns.Current
+	}
+	if cfg.ReplayFault == nil {
+		cfg.ReplayFault = ReplayFault
 	}
 	return &Router{cfg: cfg, key: cfg.Key}
 }
@@ -239,14 +247,14 @@ func (r *Router) Remove(ctx context.Context) error {
 	r.Close()
 	r.cleanups = nil
 	r.ready, r.udpPorts, r.hostSettings, r.firewall, r.unrecorded = nil, nil, nil, nftables.Firewall{}, 0
-	r.floatingUDPPorts, r.routing = nil, nil
+	r.floatingUDPPorts, r.routing, r.input.mode = nil, nil, plan.InputIgnored
 	host, err := openKernel(r.cfg.HostNamespace)
 	if err != nil {
 		return err
 	}
 	defer host.close()
 	err = host.Do(func() error {
-		return errors.Join(stopForwarding(), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), routerException.Remove(ctx))
+		return errors.Join(stopForwarding(), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), removeReplayFilters(), routerException.Remove(ctx))
 	})
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)

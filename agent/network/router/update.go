@@ -105,7 +105,7 @@ func (r *Router) updateServices(ctx context.Context, last *plan.Basis, s *state.
 	if r.PeerHasNewKey() || r.cannotEncrypt(s) {
 		return nil, plan.ErrManyChanges
 	}
-	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6, HadTeams: r.hadTeams}
+	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6, Input: last.Input, HadTeams: r.hadTeams}
 	// The MTU of a new container's link never changes, and a process of the host can listen on a new port.
 	if len(waiting) > 0 || !maps.Equal(attached, last.Attached) || !maps.Equal(s.TeamPorts(), last.State.TeamPorts()) {
 		if err := r.observeClients(next); err != nil {

@@ -25,7 +25,7 @@ func (r *Router) Avoid(ctx context.Context, silent map[overlay.Number]overlay.Ou
 		return s, nil
 	}
 	r.last = nil
-	next := &plan.Basis{State: s, Attached: last.Attached, Key: last.Key, Underlay: last.Underlay, IPv6: last.IPv6, HadTeams: last.HadTeams}
+	next := &plan.Basis{State: s, Attached: last.Attached, Key: last.Key, Underlay: last.Underlay, IPv6: last.IPv6, Input: last.Input, HadTeams: last.HadTeams}
 	if _, err := r.change(ctx, last, next, nil); err != nil {
 		return nil, err
 	}

@@ -30,9 +30,9 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	path := in.GetDataPath()
 	s := &State{
 		Self: overlay.Number(path.GetNumber()), Port: uint16(path.GetPort()), MTU: int(path.GetMtu()), ChecksAddresses: path.GetChecksAddresses(),
-		ResetAfter: time.Duration(path.GetResetAfter()),
-		Encrypted:  path.GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF,
-		Peers:      map[overlay.Number]netip.Addr{}, WithoutIPv4: map[overlay.Number]netip.Addr{}, Keys: map[overlay.Number]wgtypes.Key{}, NextKeys: map[overlay.Number]wgtypes.Key{}, Networks: map[id.ID]Network{},
+		ResetAfter: time.Duration(path.GetResetAfter()), ObeysInput: path.GetObeysInput(),
+		Encrypted: path.GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF,
+		Peers:     map[overlay.Number]netip.Addr{}, WithoutIPv4: map[overlay.Number]netip.Addr{}, Keys: map[overlay.Number]wgtypes.Key{}, NextKeys: map[overlay.Number]wgtypes.Key{}, Networks: map[id.ID]Network{},
 	}
 	if !needsRouter(in) {
 		return s, nil

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/integration/internal/guide"
 	"github.com/skep-project/skep/integration/internal/hostsetup"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/testenv"
@@ -33,7 +32,7 @@ func TestFirewalld1WorksWithoutManualSteps(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.start()
-	s.node("firewall-cmd --add-port=9000/tcp")
+	s.node("firewall-cmd --add-port=8080/tcp --add-port=9000/tcp")
 	s.node(`firewall-cmd --add-rich-rule='rule icmp-type name="timestamp-request" drop'`) // IPv6 has no such type
 	if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
 		t.Fatal(err)
@@ -56,16 +55,16 @@ func TestFirewalld2WorksWithoutManualSteps(t *testing.T) {
 	s.prelude = "PATH=/run/debian13/bin:$PATH; "
 	s.install(s.firewallStage)
 	s.start()
-	s.node("firewall-cmd --version && firewall-cmd --add-port=9000/tcp", "2.3")
+	s.node("firewall-cmd --version && firewall-cmd --add-port=8080/tcp --add-port=9000/tcp", "2.3")
 	t.Run("strict forward ports are a fault", func(t *testing.T) {
 		s := s.in(t)
 		s.expectRefused(hostPortsClosed...)
 		s.node("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf")
-		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
+		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=8080/tcp --add-port=9000/tcp")
 		s.expectRefused(append([]string{clientToPublished, strangerToPublished}, hostPortsClosed...)...)
 		s.MustExit("m1", "ctl network check", 1, "StrictForwardPorts=yes")
 		s.node("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
-		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
+		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=8080/tcp --add-port=9000/tcp")
 	})
 	s.tell()
 }
@@ -87,7 +86,7 @@ func (s firewalldStage) stop() {
 // firewalldTraces prints what firewalld has of Skep.
 const firewalldTraces = `{ nft list table inet firewalld; grep -r '' /etc/firewalld/zones/*.xml /etc/firewalld/policies/*.xml; } 2>&1 | grep -e skep0 -e 169.254.77 -e Skep`
 
-// tell runs the stories. The operator has opened port 9000 at run time, and has not reloaded firewalld since the daemon found it.
+// tell runs the stories. The operator has opened the ports 8080 and 9000 at run time, and has not reloaded firewalld since the daemon found it.
 func (s firewalldStage) tell() {
 	for _, story := range []struct {
 		name string
@@ -96,8 +95,7 @@ func (s firewalldStage) tell() {
 	}{
 		{name: "containers work without a reload, and runtime rules stay", run: firewalldStage.beforeReload},
 		{name: "after a reload, the link has a zone and a policy", run: firewalldStage.afterReload},
-		{name: "a rich rule that drops a client is reported with a rule that holds", run: firewalldStage.dropClient},
-		{name: "the commands of the manual limit a published port", run: firewalldStage.limitPort, long: true},
+		{name: "a rich rule that drops a client applies to published ports", run: firewalldStage.dropClient},
 		{name: "a policy of the operator holds", run: firewalldStage.limitContainers, long: true},
 		{name: "an ipset that cuts off containers is reported", run: firewalldStage.dropBogons, long: true},
 		{name: "a policy that cuts off containers is reported", run: firewalldStage.rejectAll, long: true},
@@ -138,28 +136,14 @@ func (s firewalldStage) afterReload() {
 
 func (s firewalldStage) dropClient() {
 	s.node(`firewall-cmd --add-rich-rule="rule family=ipv4 source address=$stranger drop" && firewall-cmd --remove-port=9000/tcp`)
-	s.expectRefused(append([]string{containerToOpenPort}, hostPortsClosed...)...)
-	s.fixProblems("denying: firewalld", "firewalld does not let other machines connect to 2377/tcp, 51820/udp", "drop' in the zone public of firewalld does not apply to published ports")
 	s.expectRefused(append([]string{containerToOpenPort, strangerToPublished}, hostPortsClosed...)...)
+	s.fixProblems("denying: firewalld", "firewalld does not let other machines connect to 2377/tcp, 51820/udp")
 
 	// The fix also opens a port that a rich rule closes.
 	const closing = "-rich-rule='rule port port=7946 protocol=tcp reject'"
 	const printPorts = `ctl host check --format '{{range .Checks}}{{if eq .Name "firewall-ports"}}{{or .Command .Status}}{{end}}{{end}}' || true`
 	s.node(s.node("firewall-cmd -q --add"+closing+" && "+printPorts, "priority="))
 	s.node(printPorts+"; firewall-cmd -q --remove"+closing, "works\n")
-}
-
-func (s firewalldStage) limitPort() {
-	const removeRules = "for family in ipv4 ipv6; do firewall-cmd --permanent --direct --remove-rules $family filter FORWARD; done; firewall-cmd --reload"
-	commands, err := guide.Code("../../../docs/how-to/firewalls.md", "### With firewalld", "5432=8080", "192.0.2.0/24="+s.Hosts["client"].Address().String())
-	if err != nil {
-		s.Fatal(err)
-	}
-	s.node(removeRules)
-	s.expectRefused(hostPortsClosed...)
-	s.node(commands)
-	s.expectRefused(append([]string{strangerToPublished}, hostPortsClosed...)...)
-	s.node(removeRules)
 }
 
 func (s firewalldStage) limitContainers() {
@@ -192,7 +176,7 @@ func (s firewalldStage) dropBogons() {
 func (s firewalldStage) rejectAll() {
 	s.node(`policy="firewall-cmd --permanent --policy=all"; firewall-cmd --permanent --new-policy=all && $policy --add-ingress-zone=ANY && $policy --add-egress-zone=ANY && ` +
 		`$policy --set-target=REJECT && firewall-cmd --reload`)
-	s.expectCutOff("the policy all refuses all packets", "the target REJECT of the policy all")
+	s.expectCutOff("the policy all refuses all packets", "the policy all of firewalld refuses all their packets")
 	s.node("firewall-cmd --permanent --delete-policy=all")
 }
 

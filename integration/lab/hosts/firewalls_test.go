@@ -59,7 +59,7 @@ const (
 	containerToClosedPort = "container to port 9001 of the node"
 )
 
-// hostPortsClosed is what a firewall refuses that opens only port 9000.
+// hostPortsClosed is what a firewall refuses that opens only the ports 8080 and 9000.
 var hostPortsClosed = []string{clientToClosedPort, containerToClosedPort}
 
 func newFirewallStage(t *testing.T) *firewallStage {
@@ -146,7 +146,7 @@ func TestContainersPassTheDefaultOfAFirewallAndTheHostStaysClosed(t *testing.T) 
 		return `cat >/etc/nftables.conf <<END && nft -f /etc/nftables.conf
 flush ruleset
 table inet filter {
-	chain input { type filter hook input priority filter; policy drop; iif lo accept; ct state established,related accept; tcp dport { 22, 9000 } accept; }
+	chain input { type filter hook input priority filter; policy drop; iif lo accept; ct state established,related accept; tcp dport { 22, 8080, 9000 } accept; }
 	chain forward { type filter hook forward priority filter; ` + rules + ` meta l4proto tcp reject with tcp reset; meta l4proto udp reject; drop; }
 }
 END`
@@ -155,9 +155,9 @@ END`
 		{"nftables.conf", "nftables", nftablesConf(""), nftablesConf("ip saddr $stranger reject; ip daddr $stranger reject;"), "nft flush ruleset"},
 		{"DOCKER-USER", "iptables",
 			"iptables -N DOCKER-USER && iptables -A FORWARD -j DOCKER-USER && iptables -P FORWARD DROP && iptables -A INPUT -i lo -j ACCEPT && " +
-				"iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT && iptables -A INPUT -p tcp --dport 9000 -j ACCEPT && iptables -A INPUT -j REJECT",
+				"iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT && iptables -A INPUT -p tcp -m multiport --dports 8080,9000 -j ACCEPT && iptables -A INPUT -j REJECT",
 			"iptables -A DOCKER-USER -s $stranger -j REJECT && iptables -A DOCKER-USER -d $stranger -j REJECT", "nft flush ruleset"},
-		{"ufw", "ufw", "ufw allow 9000/tcp && ufw deny 2377 && ufw deny 51820/udp && ufw --force enable", "ufw route reject from $stranger && ufw route reject to $stranger", "true"},
+		{"ufw", "ufw", "ufw allow 8080,9000/tcp && ufw deny 2377 && ufw deny 51820/udp && ufw --force enable", "ufw route reject from $stranger && ufw route reject to $stranger", "true"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := stage.in(t)
@@ -170,4 +170,19 @@ END`
 			s.node(tt.off)
 		})
 	}
+	t.Run("a port that ufw closes is named with the command that opens it", func(t *testing.T) {
+		s := stage.in(t)
+		get := fmt.Sprintf("timeout 2 busybox wget -Y off -qO- http://%s:8081/page || echo closed", s.Hosts["m1"].Address())
+		s.MustExit("m1", "ctl service update -q --publish-add 9000:80 web", 1, "process busybox", "on node m1 listens on port 9000")
+		s.node("ctl service update -q --publish-add 8081:80 web 2>&1", "ufw on m1 admits nobody to 8081/tcp; to admit all clients, run there: ufw allow 8081/tcp")
+		s.Must("client", get, "closed")
+		s.MustExit("m1", "ctl network check", 1, "the input rules of ufw admit nobody to 8081/tcp")
+		s.node("ctl explain web || true", "the firewall of m1 admits nobody to 8081/tcp")
+		s.node("ctl host check", "works without some published ports", "ufw allow 8081/tcp")
+		s.Until("m1", "ctl node ls", "ports closed")
+		s.node("ufw allow 8081/tcp")
+		s.Until("client", get, "served")
+		s.Until("m1", "ctl network check", "no fault found")
+		s.node("ctl service update -q --publish-add 5353:53/udp web 2>&1", "ufw allow 5353/udp") // ufw accepts that port at a multicast address
+	})
 }

@@ -65,6 +65,19 @@ func TestNetworksWorkWithTheOldestNft(t *testing.T) {
 		s.isRefused("m1", "ctl exec blog_app.1", bank+":8000")
 		s.isRefused("m1", "ctl exec blog_app.1", netip.AddrPortFrom(m1.Address(), 2377).String())
 	})
+	t.Run("input rules", func(t *testing.T) {
+		s := oldNftSwarm{s.In(t)}
+		for _, node := range []string{"m1", "w1"} {
+			s.Must(node, "nft 'table inet own { chain input { type filter hook input priority 0; tcp dport 8080 reject with tcp reset; }; }'")
+		}
+		for _, a := range []netip.Addr{m1.Address(), w1.IPv6Address(), floating[0], floating[1]} {
+			s.isRefused("client", "", netip.AddrPortFrom(a, 8080).String())
+		}
+		for _, node := range []string{"m1", "w1"} {
+			s.Must(node, "nft 'insert rule inet own input accept'")
+		}
+		servesPorts(t)
+	})
 	t.Run("the operator saves and loads all rules", func(t *testing.T) {
 		for _, node := range []string{"m1", "w1"} {
 			s.In(t).Must(node, "nft --json list ruleset >/dev/null && { echo flush ruleset && nft list ruleset; } >/tmp/saved && nft -f /tmp/saved")

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
-	"github.com/skep-project/skep/integration/internal/guide"
 )
 
 // A firewall is another program that decides about the packets of its host.
@@ -27,8 +26,8 @@ type firewall struct {
 // A block is a specific rule of the operator.
 type block struct {
 	on, off string
-	// guide is the section of the manual whose commands replace on. They close only the published port.
-	guide string
+	// ofInput is true for an input rule, which closes only the published port.
+	ofInput bool
 }
 
 // docker creates the rules with which Docker begins.
@@ -44,18 +43,17 @@ var firewalls = []firewall{
 			{on: "iptables -I DOCKER-USER -s $bad -j REJECT && iptables -I DOCKER-USER -d $bad -j REJECT", off: "iptables -F DOCKER-USER"},
 			{on: "iptables-legacy -I FORWARD 2 -s $bad -j REJECT && iptables-legacy -I FORWARD 5 -d $bad -j REJECT",
 				off: "iptables-legacy -D FORWARD -s $bad -j REJECT && iptables-legacy -D FORWARD -d $bad -j REJECT"},
-			{guide: "### With iptables", off: "iptables -D FORWARD 1 && iptables -D FORWARD 1 && ip6tables -D FORWARD 1"},
-			{guide: "### With nftables", off: "nft delete table inet published_ports"},
+			{on: "iptables -I INPUT -s $bad -p tcp --dport 8080 -j REJECT", off: "iptables -D INPUT 1", ofInput: true},
 		}},
 	// "ufw disable" deletes its rules before its policy, and drops all packets in between.
-	{host: "w1", packages: "ufw", on: "ufw allow 51820/udp && ufw --force enable",
+	{host: "w1", packages: "ufw", on: "ufw allow 8053,51820/udp && ufw allow 8080,8081,9090/tcp && ufw --force enable",
 		off: "iptables -P INPUT ACCEPT && ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)",
 		blocks: []block{
-			{guide: "### With ufw", off: "ufw route delete deny out on skep0 to any port 8080 proto tcp"},
+			{on: "ufw prepend reject from $bad to any port 8080", off: "ufw delete reject from $bad to any port 8080", ofInput: true},
 			{on: "ufw default reject routed && ufw route reject from $bad && ufw route reject to $bad && ufw reload && iptables -S ufw-reject-forward | grep REJECT",
 				off: "ufw route delete reject from $bad && ufw route delete reject to $bad"},
 		}},
-	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp && firewalld >/tmp/firewalld.log 2>&1",
+	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp --add-port=8053/udp --add-port=8080-8081/tcp --add-port=9090/tcp && firewalld >/tmp/firewalld.log 2>&1",
 		off: "kill -KILL $(cat /run/firewalld.pid) && nft delete table inet firewalld", shows: "nft list chain inet firewalld filter_FORWARD", refuses: "reject with icmpx admin-prohibited"},
 }
 
@@ -109,7 +107,7 @@ func (b block) holds(s *swarm, host string) {
 			}{
 				{neighbour, s.port(host, "8080"), true},
 				{s.outside(), s.port(host, "8080"), outsideServed},
-				{container, s.port("outside", "8080"), outsideServed || b.guide != ""},
+				{container, s.port("outside", "8080"), outsideServed || b.ofInput},
 			} {
 				if answer, err := c.from.ask(c.address, ""); (err == nil) != c.want {
 					return errors.Join(fmt.Errorf("%s answers %q; want an answer: %v", c.address, answer, c.want), err)
@@ -119,13 +117,6 @@ func (b block) holds(s *swarm, host string) {
 		})
 		if err != nil {
 			s.Errorf("on %s, after %q: %v", host, when, err)
-		}
-	}
-	if b.guide != "" {
-		var err error
-		b.on, err = guide.Code("../../../docs/how-to/firewalls.md", b.guide, "5432=8080", "192.0.2.0/24="+s.Hosts["w2"].Address().String())
-		if err != nil {
-			s.Fatal(err)
 		}
 	}
 	bad := "bad=" + s.Hosts["outside"].Address().String() + "; "

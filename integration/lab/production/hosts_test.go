@@ -57,13 +57,16 @@ func (s *swarm) advertise(host, command string) string {
 	return command + "=" + command
 }
 
-// openings returns what the manual tells users to open: the ports in the table of the installation guide for the LAN, and the port
-// of the metrics for the desk.
+// openings returns what the manual tells users to open: the ports in the table of the installation guide for the LAN, the ports
+// of the proxy for everyone, and the port of the metrics for the desk.
 func (s *swarm) openings() []hostsetup.Opening {
 	s.Helper()
 	text, err := os.ReadFile(guides + "../install.md")
 	s.check(err)
 	all := []hostsetup.Opening{{From: netip.PrefixFrom(s.Hosts[desk].Address(), 32), Protocol: "tcp", Port: metricsPort}}
+	for _, port := range []int{80, 443} {
+		all = append(all, hostsetup.Opening{From: netip.MustParsePrefix("0.0.0.0/0"), Protocol: "tcp", Port: port})
+	}
 	for _, row := range regexp.MustCompile(`(?m)^\| (TCP|UDP) (\d+) \|`).FindAllStringSubmatch(string(text), -1) {
 		port, err := strconv.Atoi(row[2])
 		s.check(err)

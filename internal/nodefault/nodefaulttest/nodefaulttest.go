@@ -58,6 +58,7 @@ var examples = map[nodefault.Code]edit{
 
 	nodefault.HostCheckFailed: hostProblem(hostreport.Fapolicyd, true),
 	nodefault.NoMemoryLimits:  hostProblem(hostreport.MemoryLimits, false),
+	nodefault.PortsClosed:     hostProblem(hostreport.PublishedPorts, false),
 	nodefault.HostLimited:     hostProblem(hostreport.FIPS, false),
 
 	nodefault.PromotionFailed: func(v *controlv1.NodeView, _ time.Time) {

@@ -1,5 +1,5 @@
 // Package hostfault writes and recognises the faults of a host that "ctl explain" selects from a list of sentences: a process
-// with the port of a team, a manager's full disk, and another node that does not answer.
+// with the port of a team, a port that a firewall closes, a manager's full disk, and another node that does not answer.
 //
 // Invariant: as in package phrase, the texts never change, because writer and reader can have different versions.
 package hostfault

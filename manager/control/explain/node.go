@@ -37,7 +37,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	e.leavingTasks(n)
 	e.blockedTasks(e.snap.TasksByNode(x))
 	e.nodeStorage(n)
-	e.network(x, e.faults[x])
+	e.network(x, slices.DeleteFunc(slices.Clone(e.faults[x]), isClosedPort)) // the node has a fault for these
 	if reason := rootca.WaitsFor(e.snap.Cluster().GetRoot(), n); reason != "" {
 		e.add(rankWaiting, name+": the rotation of the root CA waits for it", "ctl swarm ca", reason, "the previous root stays trusted until the node renews its certificate or is removed")
 	}

@@ -66,7 +66,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.outdatedFiles(svc)
 	e.missingHostname(svc)
 	e.networks(tasks)
-	e.keptPorts(svc, tasks)
+	e.unavailablePorts(svc, tasks)
 	e.limitedPorts(svc)
 	e.unheldAddresses(svc)
 	e.unforwardedPorts(svc)
@@ -144,7 +144,7 @@ func (e *explainer) networks(tasks []*store.Task) {
 	e.unreachableNodes(tasks)
 	e.lostNodes(tasks)
 	for _, node := range nodesWithNetworks(e.snap, tasks) {
-		e.network(node, withoutKeptPorts(e.faults[node]))
+		e.network(node, withoutPortFaults(e.faults[node]))
 	}
 }
 

@@ -45,7 +45,7 @@ func (e *explainer) task(t *store.Task) {
 		e.storageFaults([]*store.Task{t})
 		e.pluginFault(t)
 		e.networks([]*store.Task{t})
-		e.keptPorts(e.snap.Service(t.Service), []*store.Task{t})
+		e.unavailablePorts(e.snap.Service(t.Service), []*store.Task{t})
 		e.leftData([]*store.Task{t})
 		e.misplacedData(e.snap.Service(t.Service), []*store.Task{t})
 		return

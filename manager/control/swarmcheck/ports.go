@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -12,12 +13,13 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// openPorts returns the services with ports for all clients on a node whose firewall denies input. The operator of such a
-// node can believe that the firewall closes them. There is no command, because only the operator knows the clients.
+// openPorts returns the services with ports for all clients on a node whose firewall denies input, and whose ports do not
+// obey it yet. The operator of such a node can believe that the firewall closes them. There is no command, because only the operator knows the clients.
 func openPorts(snap *store.Snapshot) (found weaknesses) {
 	var guarded []*modelv1.Node
 	for n := range snap.Nodes() {
-		if n.GetDescription().GetInputFirewall() != "" {
+		obeys := min(snap.FeatureLevel(), featurelevel.OfNode(n.GetDescription())) >= featurelevel.Seventh
+		if n.GetDescription().GetInputFirewall() != "" && !obeys {
 			guarded = append(guarded, n)
 		}
 	}

@@ -66,7 +66,7 @@ func checks(replaced floating.Replaced) []check {
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 		{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
 		{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},
-		{"open-ports", medium, "the input rules of a firewall do not apply to these published ports", openPorts},
+		{"open-ports", medium, "the input rules of a firewall do not apply to these published ports until the upgrade is complete", openPorts},
 		{"host-network", medium, "these containers reach every port of their nodes, also on loopback", exceptNodePlugins(hostNetwork)},
 		{"capabilities", medium, "these containers have more rights in the kernel than others", exceptNodePlugins(capabilities)},
 		{"host-users", medium, "root in these containers is root on their nodes", ifNodesHaveUserns(eachTemplate(hostUsers))},

@@ -62,7 +62,7 @@ func (g *Group) CommitTimes(context.Context) (commit, write time.Duration, err e
 }
 
 // RaiseFeatureLevel commits the highest level that every manager supports.
-func (g *Group) RaiseFeatureLevel(ctx context.Context) (uint32, bool, error) {
+func (g *Group) RaiseFeatureLevel(ctx context.Context, _ bool) (uint32, bool, error) {
 	snap := g.world.Snapshot()
 	level := snap.ManagerFeatureLevels().Common
 	if level <= snap.FeatureLevel() {

@@ -46,6 +46,9 @@ var nodeRequests = map[dispatchv1.StreamKind]func(NodeScope, proto.Message) bool
 	dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES: when(func(s NodeScope, r *workloadv1.ListCertificatesRequest) bool {
 		return !slices.ContainsFunc(r.GetTasks(), s.hidesTask)
 	}),
+	dispatchv1.StreamKind_STREAM_KIND_CHECK_PORTS: when(func(_ NodeScope, r *dispatchv1.CheckPortsRequest) bool {
+		return len(r.GetListened()) == 0 && !r.GetProblems()
+	}),
 	// Filter limits the answers of these.
 	dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES: func(NodeScope, proto.Message) bool { return true },
 	dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS:   func(NodeScope, proto.Message) bool { return true },

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
@@ -194,7 +195,7 @@ func (s *Session) newDataPath(snap *store.Snapshot, addresses []*dispatchv1.Floa
 	return &dispatchv1.DataPath{
 		Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu(),
 		ChecksAddresses: snap.Cluster().GetChecksAddresses(), ResetAfter: int64(resetAfter(snap.Cluster().GetSpec())),
-		FloatingAddresses: addresses, Neighbors: s.neighbors,
+		FloatingAddresses: addresses, Neighbors: s.neighbors, ObeysInput: snap.FeatureLevel() >= featurelevel.Seventh,
 	}
 }
 

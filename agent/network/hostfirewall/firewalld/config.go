@@ -30,9 +30,8 @@ type Config struct {
 	Policies map[string]Policy
 	// Sets contains the entries of the ipsets that are a source in these zones and policies. firewalld does not know the entries of
 	// an ipset with a timeout.
-	Sets   map[string][]string
-	Direct []DirectRule
-	Rules  foreign.Firewalld
+	Sets  map[string][]string
+	Rules foreign.Firewalld
 	// RestoresLinks is true with FlushAllOnReload=no. A reload then keeps the runtime links of a zone, but not the rich rules.
 	RestoresLinks bool
 	// IsBeforeVersion2 is true if a policy selects the links of its ingress zones, also where another zone has the source of a packet.
@@ -65,20 +64,13 @@ type Policy struct {
 	Zone
 }
 
-// A DirectRule is a rule that firewalld passes to iptables.
-type DirectRule struct {
-	Family, Table, Chain string
-	Priority             int32
-	Arguments            []string
-}
-
 func (b *bus) readConfig(ctx context.Context) (*Config, error) {
 	c := &Config{Zones: map[string]Zone{}, Policies: map[string]Policy{}, Rules: b.rules}
 	var zones, policies []string
 	var activeZones, activePolicies map[string]map[string][]string
 	for method, result := range map[string]any{
 		"getDefaultZone": &c.DefaultZone, "zone.getZones": &zones, "zone.getActiveZones": &activeZones,
-		"policy.getPolicies": &policies, "policy.getActivePolicies": &activePolicies, "direct.getAllRules": &c.Direct,
+		"policy.getPolicies": &policies, "policy.getActivePolicies": &activePolicies,
 	} {
 		if err := b.call(ctx, runtimePath, method, result); err != nil {
 			return nil, err

@@ -106,13 +106,6 @@ func (z Zone) openElements() (elements []string) {
 	return elements
 }
 
-// RefusesAll reports whether a zone only refuses packets, as the zones "drop" and "block" do.
-func (z Zone) RefusesAll() bool {
-	accepts := func(rule string) bool { return ParseRichRule(rule).Accepts() }
-	opensSome := len(z.openElements()) > 0 || slices.ContainsFunc(z.RichRules, accepts)
-	return z.RefusesRest() && !opensSome
-}
-
 // RefusesRest reports whether the operator has given a zone or a policy a target that refuses the packets which no rule accepts.
 func (z Zone) RefusesRest() bool {
 	return slices.Contains([]string{"DROP", "REJECT", "%%REJECT%%"}, z.Target)

@@ -117,8 +117,6 @@ type Report struct {
 	Findings []Finding
 	// Filtering contains the chains whose specific rules apply to these packets, and may refuse some of them.
 	Filtering []Chain
-	// Passed contains the chains that refuse other forwarded packets by default, and accept these.
-	Passed []Chain
 	// Prerouting contains the chains of nftables that may refuse packets before the host routes them.
 	Prerouting []Chain
 }
@@ -139,7 +137,6 @@ func (e Exception) Inspect(ctx context.Context) (Report, error) {
 		plan := t.plan()
 		report.Findings = append(report.Findings, plan.findings...)
 		report.Filtering = append(report.Filtering, plan.filtering...)
-		report.Passed = append(report.Passed, plan.passed...)
 	}
 	return report, cmp.Or(err, preroutingErr)
 }

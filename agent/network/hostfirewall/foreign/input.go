@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -249,6 +250,10 @@ func (f *InputFilter) effectOfOptions(words []string, c Connection) effect {
 			condition = matchIf(value == c.Link || isWildcard && strings.HasPrefix(c.Link, prefix))
 		case "-s", "--src-range", "--match-set":
 			condition = c.sourceMatch()
+		case "-d": // ufw accepts mDNS and UPnP at their multicast addresses, which lead to no port of a service
+			if condition = maybe; isMulticast(value) {
+				condition = never
+			}
 		case "--dport", "--dports":
 			condition = matchIf(listsPort(value, c.Port))
 		case "--ctstate", "--state":
@@ -261,6 +266,11 @@ func (f *InputFilter) effectOfOptions(words []string, c Connection) effect {
 		i++
 	}
 	return e
+}
+
+func isMulticast(prefix string) bool {
+	p, _ := netip.ParsePrefix(prefix)
+	return p.Addr().IsMulticast()
 }
 
 // listsPort reports whether a list of iptables, such as "22,8000:8080", has a port.

@@ -43,11 +43,16 @@ func (f legacyFirewall) forwardChain() Chain { return f.chain("FORWARD") }
 
 // isInUse reports whether the host has the table filter. Any question about a missing table would create it.
 func (f legacyFirewall) isInUse() (bool, error) {
+	tables, err := f.tablesInUse()
+	return slices.Contains(tables, "filter"), err
+}
+
+func (f legacyFirewall) tablesInUse() ([]string, error) {
 	tables, err := os.ReadFile(filepath.Join("/proc/thread-self/net", f.tables))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the kernel can be without these tables
-		return false, fmt.Errorf("list the tables of legacy iptables: %w", err)
+		return nil, fmt.Errorf("list the tables of legacy iptables: %w", err)
 	}
-	return slices.Contains(strings.Fields(string(tables)), "filter"), nil
+	return strings.Fields(string(tables)), nil
 }
 
 // A LegacyLayout changes when a program adds or deletes a rule of legacy iptables, which has no generation as nftables does. It
@@ -238,16 +243,16 @@ func splitLegacyListing(listing string) (lines [][]string) {
 }
 
 // runLegacy executes a program of iptables, which waits up to 5 seconds for other changes.
-func runLegacy(ctx context.Context, input, program, option string) (string, error) {
+func runLegacy(ctx context.Context, input, program string, options ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, legacyTimeout)
 	defer cancel()
 	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, program, "-w", "5", option)
+	cmd := exec.CommandContext(ctx, program, append([]string{"-w", "5"}, options...)...)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(input), &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		first, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")
-		return "", fmt.Errorf("%s %s: %w: %.300s", program, option, err, first)
+		return "", fmt.Errorf("%s %s: %w: %.300s", program, strings.Join(options, " "), err, first)
 	}
 	return string(out), nil
 }

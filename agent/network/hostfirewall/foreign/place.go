@@ -154,7 +154,6 @@ type tablePlan struct {
 	edit
 	findings  []Finding
 	filtering []Chain
-	passed    []Chain
 }
 
 func (p *tablePlan) find(c *foreignChain, problem Problem) {
@@ -212,8 +211,6 @@ func (t *foreignTable) planHook(base *foreignChain, plan *tablePlan) (keep *fore
 		return nil
 	case !accepted:
 		plan.find(refusing, problem)
-	default:
-		plan.passed = append(plan.passed, refusing.Chain)
 	}
 	if p.unreachable != nil {
 		plan.find(p.unreachable, RuleAfterCatchAll)

@@ -1158,8 +1158,11 @@ type FeatureLevelStatus struct {
 	// of all of them. Tasks that need a higher level are not placed on these nodes.
 	NodesBelow      []*NodeFeatureLevel `protobuf:"bytes,6,rep,name=nodes_below,json=nodesBelow,proto3" json:"nodes_below,omitempty"`
 	NodesBelowCount uint32              `protobuf:"varint,7,opt,name=nodes_below_count,json=nodesBelowCount,proto3" json:"nodes_below_count,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Where the next level would close published ports to all clients, as in "dev02: the input rules of ufw admit nobody to
+	// 80/tcp". The level does not rise automatically until there is none. At most 100.
+	Obstacles     []string `protobuf:"bytes,8,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FeatureLevelStatus) Reset() {
@@ -1241,6 +1244,13 @@ func (x *FeatureLevelStatus) GetNodesBelowCount() uint32 {
 	return 0
 }
 
+func (x *FeatureLevelStatus) GetObstacles() []string {
+	if x != nil {
+		return x.Obstacles
+	}
+	return nil
+}
+
 type NodeFeatureLevel struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Node     []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -1311,8 +1321,10 @@ func (x *NodeFeatureLevel) GetFeatureLevel() uint32 {
 }
 
 type RaiseFeatureLevelRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RequestId     []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Raise the level although that closes published ports, see FeatureLevelStatus.obstacles.
+	Force         bool `protobuf:"varint,1000,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1352,6 +1364,13 @@ func (x *RaiseFeatureLevelRequest) GetRequestId() []byte {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *RaiseFeatureLevelRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type RaiseFeatureLevelResponse struct {
@@ -9776,7 +9795,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\ractive_tokens\x18\x06 \x01(\rR\factiveTokens\x12H\n" +
 	"\rfeature_level\x18\a \x01(\v2#.skep.control.v1.FeatureLevelStatusR\ffeatureLevel\x12\x18\n" +
 	"\awitness\x18\b \x01(\tR\awitness\x12$\n" +
-	"\x0elog_time_ahead\x18\t \x01(\x03R\flogTimeAhead\"\xb7\x02\n" +
+	"\x0elog_time_ahead\x18\t \x01(\x03R\flogTimeAhead\"\xd5\x02\n" +
 	"\x12FeatureLevelStatus\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
 	"\tavailable\x18\x02 \x01(\rR\tavailable\x12\x1b\n" +
@@ -9785,15 +9804,17 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x0emanagers_below\x18\x05 \x03(\v2!.skep.control.v1.NodeFeatureLevelR\rmanagersBelow\x12B\n" +
 	"\vnodes_below\x18\x06 \x03(\v2!.skep.control.v1.NodeFeatureLevelR\n" +
 	"nodesBelow\x12*\n" +
-	"\x11nodes_below_count\x18\a \x01(\rR\x0fnodesBelowCount\"\x81\x01\n" +
+	"\x11nodes_below_count\x18\a \x01(\rR\x0fnodesBelowCount\x12\x1c\n" +
+	"\tobstacles\x18\b \x03(\tR\tobstacles\"\x81\x01\n" +
 	"\x10NodeFeatureLevel\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"9\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"Z\n" +
 	"\x18RaiseFeatureLevelRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fR\trequestId\"O\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1f\n" +
+	"\x05force\x18\xe8\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x05force\"O\n" +
 	"\x19RaiseFeatureLevelResponse\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xc9\x02\n" +

@@ -75,6 +75,8 @@ const (
 	StreamKind_STREAM_KIND_FORWARD StreamKind = 21
 	// CallDriverRequest, answered by one CallDriverResponse.
 	StreamKind_STREAM_KIND_CALL_DRIVER StreamKind = 22
+	// CheckPortsRequest, answered by one CheckPortsResponse.
+	StreamKind_STREAM_KIND_CHECK_PORTS StreamKind = 23
 )
 
 // Enum value maps for StreamKind.
@@ -103,6 +105,7 @@ var (
 		20: "STREAM_KIND_RENAME_VOLUME",
 		21: "STREAM_KIND_FORWARD",
 		22: "STREAM_KIND_CALL_DRIVER",
+		23: "STREAM_KIND_CHECK_PORTS",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -128,6 +131,7 @@ var (
 		"STREAM_KIND_RENAME_VOLUME":     20,
 		"STREAM_KIND_FORWARD":           21,
 		"STREAM_KIND_CALL_DRIVER":       22,
+		"STREAM_KIND_CHECK_PORTS":       23,
 	}
 )
 
@@ -1748,7 +1752,9 @@ type DataPath struct {
 	// The floating addresses of the swarm. A node receives them even if it has no other network object.
 	FloatingAddresses []*FloatingAddress `protobuf:"bytes,7,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
 	// Numbers of the peers that the node probes even if they have no task. These peers probe it too.
-	Neighbors     []uint32 `protobuf:"varint,8,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
+	Neighbors []uint32 `protobuf:"varint,8,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
+	// Published ports admit only the clients that the input rules of the host admit. True from feature level 7.
+	ObeysInput    bool `protobuf:"varint,9,opt,name=obeys_input,json=obeysInput,proto3" json:"obeys_input,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1837,6 +1843,13 @@ func (x *DataPath) GetNeighbors() []uint32 {
 		return x.Neighbors
 	}
 	return nil
+}
+
+func (x *DataPath) GetObeysInput() bool {
+	if x != nil {
+		return x.ObeysInput
+	}
+	return false
 }
 
 // NetworkPeer is a neighbor, or another node that runs one of the tasks. A node that runs a task with a
@@ -3318,7 +3331,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
 	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
-	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xc7\x02\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xe8\x02\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
@@ -3330,7 +3343,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\vreset_after\x18\x06 \x01(\x03R\n" +
 	"resetAfter\x12P\n" +
 	"\x12floating_addresses\x18\a \x03(\v2!.skep.dispatch.v1.FloatingAddressR\x11floatingAddresses\x12\x1c\n" +
-	"\tneighbors\x18\b \x03(\rR\tneighbors\"\xd1\x01\n" +
+	"\tneighbors\x18\b \x03(\rR\tneighbors\x12\x1f\n" +
+	"\vobeys_input\x18\t \x01(\bR\n" +
+	"obeysInput\"\xd1\x01\n" +
 	"\vNetworkPeer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
@@ -3455,7 +3470,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x9f\x05\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xbc\x05\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3481,7 +3496,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13\x12\x1d\n" +
 	"\x19STREAM_KIND_RENAME_VOLUME\x10\x14\x12\x17\n" +
 	"\x13STREAM_KIND_FORWARD\x10\x15\x12\x1b\n" +
-	"\x17STREAM_KIND_CALL_DRIVER\x10\x16*\x8b\x02\n" +
+	"\x17STREAM_KIND_CALL_DRIVER\x10\x16\x12\x1b\n" +
+	"\x17STREAM_KIND_CHECK_PORTS\x10\x17*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
