@@ -145,8 +145,10 @@ func (s *swarm) checkWrites(step string) {
 	s.awaitWrites()
 	s.writer.mu.Lock()
 	defer s.writer.mu.Unlock()
+	// "service rm" returns when the service is marked, and the leader deletes it a moment later.
+	const kept = "$(ctl service ls --format '{{.Name}} {{.Replicas}}' | awk '/^written/ && !/removing/ { print $1 }')"
 	for _, m := range s.Managers() {
-		if now := s.labels(m, "service", "$(ctl service ls --format '{{.Name}}' | grep written)"); !maps.Equal(now["round"], s.writer.services) {
+		if now := s.labels(m, "service", kept); !maps.Equal(now["round"], s.writer.services) {
 			s.Errorf("%s: %s has the services %v, want the acknowledged %v", step, m.Name(), now["round"], s.writer.services)
 		}
 		if now := s.labels(m, "node", "w1")["round"]["w1"]; now != s.writer.label {
