@@ -57,7 +57,7 @@ settings = dict(
     container_labels={"release": "1"},
     constraints=["node.role==manager"],
     networks=["front"],
-    mounts=["data:/data:rw"],
+    mounts=[types.Mount("/data", "data", driver_config=types.DriverConfig("local", {"sharing": "all"}))],  # for two replicas
     secrets=[types.SecretReference(secret.id, "key")],
     configs=[types.ConfigReference(config.id, "page")],
     endpoint_spec=types.EndpointSpec(ports={8080: 80}),
