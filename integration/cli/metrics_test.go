@@ -71,8 +71,9 @@ func documented(ts *testscript.TestScript, neg bool, args []string) {
 		}
 	}
 	for _, f := range listed {
-		ofTask := strings.Contains(f, " skep_task_") // needs a container; node/metrics compares them with the page
-		if !slices.Contains(shown, f) && !ofTask && !slices.Contains(ofRunningServices, f) {
+		ofTask := strings.Contains(f, " skep_task_")                              // needs a container; node/metrics compares them with the page
+		ofUpgrade := strings.Contains(f, " skep_cluster_feature_level_obstacle{") // needs a swarm of the previous release; node/metrics shows it
+		if !slices.Contains(shown, f) && !ofTask && !ofUpgrade && !slices.Contains(ofRunningServices, f) {
 			ts.Fatalf("docs/reference/metrics.md lists %s, which the daemon does not export", f)
 		}
 	}
