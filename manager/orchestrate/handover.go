@@ -43,6 +43,7 @@ func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
 	if role != roleIncumbent && (old.Placed() || !old.Live() && p.outdated(s)) { // a task without a node has nothing to lose
 		p.reusePreparation(s)
 		p.create(s, plan, revision, role)
+		plan.Reason = s.lossMark() // the node can return before the next plan
 		return
 	}
 	if old.Live() {

@@ -78,19 +78,20 @@ func (p *planner) outlivesLoss(s *plannedSlot) bool {
 	return isSilentToo || s.Incumbent.EndedByItself() // after the return of the node, the restart policy decides
 }
 
-// markSuccessor stores in the reason of a successor that it belongs to the loss of a node.
+// lossMark returns the reason that shows that a successor in s belongs to the loss of a node, or "".
+func (s *plannedSlot) lossMark() string {
+	switch {
+	case s.anticipates:
+		return phrase.AwaitsLoss
+	case s.awaitsReplacement():
+		return phrase.ReplacesKept
+	}
+	return ""
+}
+
+// markSuccessor stores the lossMark of s in its successor, if that has got its node later or the silent node has become Down.
 func (p *planner) markSuccessor(s *plannedSlot, plan *SlotPlan) {
-	next := s.Successor
-	if !next.Placed() {
-		return
-	}
-	mark := next.Reason
-	if s.anticipates {
-		mark = phrase.AwaitsLoss
-	} else if s.awaitsReplacement() {
-		mark = phrase.ReplacesKept
-	}
-	if mark != next.Reason {
+	if next, mark := s.Successor, s.lossMark(); next.Placed() && mark != "" && mark != next.Reason {
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Reason: mark})
 	}
 }

@@ -169,6 +169,9 @@ func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 	} {
 		checkHandover(t, tt)
 	}
+	if got := checkHandover(t, handoverCase{name: "one slot", svc: svc(1), nodes: silent, tasks: []Task{suspect}, want: "1: hold r1"}); got.Slots[0].Reason != phrase.AwaitsLoss {
+		t.Errorf("the successor is created with the reason %q, want %q", got.Slots[0].Reason, phrase.AwaitsLoss)
+	}
 	got := checkHandover(t, handoverCase{name: "to an overlapping one", svc: svc(1, startsFirst), nodes: nodes(down),
 		tasks: []Task{newTask(1, 1, isMovable), newTask(3, 1, awaitsLoss, stoppedJustNow)}, want: "1: overlap r1"})
 	if got.Nodes[1] != prepared.Node {

@@ -77,6 +77,8 @@ type SlotPlan struct {
 	Role        modelv1.TaskRole
 	Memory      *modelv1.SlotMemory
 	Interrupted bool
+	// Reason is that of the new task if it gets a node at once. Otherwise the task says why it has none.
+	Reason string
 	// Run is the run of a job that the new task belongs to.
 	Run uint64
 }

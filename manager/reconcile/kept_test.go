@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,6 +143,31 @@ func TestThePreparedSuccessorOfASilentNodeTakesOverOrEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestASilenceThatEndsAfterOneEntryLeavesNoTaskInTheHistory(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
+		f.settle(synctest.Wait)
+		home := int(tc.tasks(1, running)[0].Node[15])
+		var returned atomic.Bool
+		tc.mu.Lock()
+		tc.before = func() error {
+			if len(tc.tasks(1, isHeldTask)) > 0 && !returned.Load() {
+				return errRefused
+			}
+			return nil
+		}
+		tc.mu.Unlock()
+		f.silence(home, phrase.Silence(false, false))
+		f.settleFor(6 * time.Second)
+		tc.wantTasks(1, "held", tc.tasks(1, isHeldTask))
+		f.up[home] = true
+		tc.setNodeState(home, modelv1.NodeState_NODE_STATE_READY)
+		returned.Store(true)
+		f.settleFor(time.Minute)
+		tc.wantTasks(1, "in the history", tc.tasks(1, func(*store.Task) bool { return true }))
+	})
 }
 
 func TestNoSuccessorIsPreparedForANodeThatIsExpectedBack(t *testing.T) {

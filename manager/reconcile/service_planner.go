@@ -432,6 +432,9 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
 			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, ClusterVolumes: p.clusterVolumes, Reason: p.reason,
 			Role: plan.Role, Memory: sp.memoryWithCopies(plan), Interrupted: plan.Interrupted, MayRunWith: sp.overlappingTasks(plan)}
+		if !p.node.IsZero() {
+			out.Create.Reason = plan.Reason
+		}
 	}
 	if len(out.GetUpdates()) > 0 || out.GetCreate() != nil {
 		sp.pages.add(out)
