@@ -203,3 +203,13 @@ func TestTheHintLeavesOutEverySettingThatIsNotSupported(t *testing.T) {
 		t.Errorf("with the flags of the hint: exit %d, %s", r.Code, r.Err)
 	}
 }
+
+func TestASwappinessOfZeroIsNotDroppedSilently(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	s.write("shop.yml", "services:\n  a: {image: 'a:1', mem_swappiness: 0}\n  b: {image: 'b:1'}\n  c: {image: 'c:1', mem_swappiness: 10}\n")
+	r := s.run("diff", "shop")
+	if r.Code != 0 || strings.Count(r.Err, "mem_swappiness") != 1 || !strings.Contains(r.Err, "line 2: services.a.mem_swappiness: 0 has no effect") {
+		t.Errorf("exit %d, stderr %q; want one warning, about service a", r.Code, r.Err)
+	}
+}

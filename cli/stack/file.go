@@ -74,7 +74,7 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 	}
 	in := &inputs{lookup: file.LookupEnv, warn: warn}
 	out := source{file: file, Stack: stackspec.Translate(project, stackspec.Options{
-		Stack: name, Ignore: c.StringSlice("ignore"), LookupEnv: in.lookupEnv, ReadData: in.data, ReadEnvFile: in.envFile,
+		Stack: name, Ignore: c.StringSlice("ignore"), LookupEnv: in.lookupEnv, ReadData: in.data, ReadEnvFile: in.envFile, HasKey: file.Has,
 	})}
 	if err := in.err(); err != nil {
 		return source{}, fmt.Errorf("%s: %w", file.At().File, err)

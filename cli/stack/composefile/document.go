@@ -175,6 +175,12 @@ func (f *File) At(path ...string) Place {
 	return place
 }
 
+// Has reports whether a stack file has a setting. A project does not show that for a number that is 0.
+func (f *File) Has(path ...string) bool {
+	_, depth := f.find(path)
+	return depth == len(path)
+}
+
 // find returns the place of a setting, and how many elements of the path lead to it.
 func (f *File) find(path []string) (place Place, depth int) {
 	depth = -1

@@ -163,6 +163,8 @@ func (t *translator) limits(at Path, s types.ServiceConfig, d types.DeployConfig
 	}
 	if s.MemSwappiness > 0 {
 		out.Swappiness = new(uint32(min(s.MemSwappiness, math.MaxInt32))) //nolint:gosec // in this range; the managers refuse more than 100
+	} else if key := at.With("mem_swappiness"); t.HasKey != nil && t.HasKey(key...) {
+		t.warn(key, "0 has no effect; to keep the containers from swapping, set memswap_limit to the limit of memory")
 	}
 	if proto.Equal(out, &modelv1.Limits{}) {
 		return nil

@@ -108,7 +108,7 @@ type Service struct {
 	RunOnDeploy bool
 }
 
-// Options contains what a translation needs besides the project. Every function is required.
+// Options contains what a translation needs besides the project. Every function but HasKey is required.
 type Options struct {
 	// Stack is the name of the stack.
 	Stack string
@@ -121,6 +121,8 @@ type Options struct {
 	ReadEnvFile func(path string, required bool) ([]string, error)
 	// ReadData returns the bytes of the file of a secret or config.
 	ReadData func(path string) ([]byte, error)
+	// HasKey reports whether the files have a setting, whatever its value is.
+	HasKey func(path ...string) bool
 }
 
 // Translate returns the objects of the stack that p describes. The objects are complete only if the
