@@ -359,6 +359,13 @@ func (a *Agent) StopTasks(ctx context.Context) error {
 	return w.StopWithHost(ctx)
 }
 
+// SaveNetworks is as in [worker.Worker].
+func (a *Agent) SaveNetworks() {
+	if w, _ := a.components(); w != nil {
+		w.SaveNetworks()
+	}
+}
+
 // Renewed reports that new connections use a new certificate. The agent moves the session
 // to such a connection without a gap.
 func (a *Agent) Renewed() {

@@ -121,6 +121,9 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		// every few seconds.
 		{name: "networks", action: "KeepNetworks", watch: []store.Key{cluster, node, {Kind: store.KindNetwork}}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.Step(ctx, m.db) }},
 		{name: "address check", action: "KeepNetworks", watch: []store.Key{cluster}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.StartAddressCheck(ctx, m.db) }},
+		// Confirmations make no audit record.
+		{name: "closed ports", watch: []store.Key{node, {Kind: store.KindService}}, pause: time.Minute,
+			step: func(ctx context.Context) error { return networks.ConfirmPorts(ctx, m.db, m.components.streams.Call) }},
 		// New candidates make no audit record.
 		{name: "floating addresses", watch: []store.Key{cluster, node}, pause: time.Minute, step: func(ctx context.Context) error { return floating.Step(ctx, m.db) }},
 		{name: "subnets", action: "KeepNetworks", pause: time.Second, step: func(ctx context.Context) error { return control.GrowNetworks(ctx, m.db) }},

@@ -30,10 +30,17 @@ func (mem *member) reportHost(found hostcheck.Findings) {
 }
 
 func (mem *member) checkPorts(ctx context.Context, req *dispatchv1.CheckPortsRequest) (*dispatchv1.CheckPortsResponse, error) {
-	if mem.node.cfg.Environment != nil {
-		return &dispatchv1.CheckPortsResponse{}, nil
+	resp := &dispatchv1.CheckPortsResponse{}
+	if mem.node.cfg.Environment == nil {
+		var err error
+		if resp, err = hostcheck.CheckPorts(ctx, req); err != nil {
+			return nil, err
+		}
 	}
-	return hostcheck.CheckPorts(ctx, req)
+	if resp.Confirmed = mem.network.ConfirmPorts(ctx, req.GetConfirm()); len(resp.GetConfirmed()) > 0 {
+		mem.agent.SaveNetworks() // after a reboot without a manager, the node opens the ports of that copy
+	}
+	return resp, nil
 }
 
 // swarmSettings adds to hostSettings what the node knows about its place in the swarm.

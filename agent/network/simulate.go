@@ -31,6 +31,7 @@ func (m *Manager) Simulate(ctx context.Context, r SimulatedRouter) {
 	for ctx.Err() == nil {
 		if s, _, _ := m.current(); s != nil {
 			m.portInUse.Store(errors.Is(r.Update(s, m.silentNodes()), syscall.EADDRINUSE))
+			m.setServed(s, nil)
 		}
 		select {
 		case <-ctx.Done():

@@ -38,10 +38,13 @@ func (w *Worker) applyNetworks(n nodeNetworks) {
 		w.cfg.OnNetworks(n.state, n.index)
 	}
 	if !slices.EqualFunc(floatingOf(old), floatingOf(n.state), func(a, b *dispatchv1.FloatingAddress) bool { return proto.Equal(a, b) }) {
-		notify(w.floatingChanged)
+		w.SaveNetworks()
 	}
 	notify(w.networksChanged)
 }
+
+// SaveNetworks ends the delay before the network state is written to the journal. It does not wait for the write.
+func (w *Worker) SaveNetworks() { notify(w.networksUrgent) }
 
 func floatingOf(s *dispatchv1.NetworkState) []*dispatchv1.FloatingAddress {
 	return s.GetDataPath().GetFloatingAddresses()
@@ -71,7 +74,7 @@ func (w *Worker) journalNetworks(ctx context.Context) {
 		case <-w.networksChanged:
 			select {
 			case <-ctx.Done():
-			case <-w.floatingChanged:
+			case <-w.networksUrgent:
 			case <-time.After(networksDelay):
 			}
 		}

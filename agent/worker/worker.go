@@ -93,11 +93,11 @@ type Worker struct {
 
 	// applying is a lock: one Apply runs at a time.
 	applying chan struct{}
-	// wake, sweep, networksChanged and floatingChanged wake Run's loops. Their capacity is 1.
+	// wake, sweep, networksChanged and networksUrgent wake Run's loops. Their capacity is 1.
 	wake            chan struct{}
 	sweep           chan struct{}
 	networksChanged chan struct{}
-	floatingChanged chan struct{}
+	networksUrgent  chan struct{}
 	// journaled is the network state in the journal. Only journalNetworks uses it.
 	journaled *dispatchv1.NetworkState
 
@@ -179,7 +179,7 @@ func New(cfg Config) (*Worker, error) {
 	w := &Worker{
 		cfg: cfg, journal: cfg.Journal,
 		applying: make(chan struct{}, 1), wake: make(chan struct{}, 1), sweep: make(chan struct{}, 1),
-		networksChanged: make(chan struct{}, 1), floatingChanged: make(chan struct{}, 1),
+		networksChanged: make(chan struct{}, 1), networksUrgent: make(chan struct{}, 1),
 		tasks: make(map[id.ID]*assigned), runners: make(map[id.ID]*running), removing: make(map[id.ID]bool),
 		files: newFiles(), events: newEventLog(),
 	}

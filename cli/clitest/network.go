@@ -91,7 +91,7 @@ func (s *Swarm) RemoveNetwork(_ context.Context, q *controlv1.RemoveNetworkReque
 		return nil, err
 	}
 	for _, v := range s.Services {
-		if usesNetwork(v, []string{formatter.ID(n.GetId())}) {
+		if !v.GetService().GetRemoving() && usesNetwork(v, []string{formatter.ID(n.GetId())}) {
 			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by service %s", n.GetSpec().GetName(), v.GetService().GetSpec().GetName()),
 				"disconnect the service with: ctl service update --network-rm "+n.GetSpec().GetName()+" "+v.GetService().GetSpec().GetName())
 		}

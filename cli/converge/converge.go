@@ -63,7 +63,8 @@ func limitError(service string, goal progress.Goal) error {
 	if goal.LimitFaults == "" {
 		return nil
 	}
-	return iostreams.WithHint(fmt.Errorf("service %s is updated, but %s", service, phrase.LimitDoesNotWork.With(goal.LimitFaults)), "ctl explain "+service)
+	err := fmt.Errorf("service %s is updated, but %s", service, phrase.LimitDoesNotWork.With(goal.LimitFaults))
+	return &iostreams.Error{Code: iostreams.ExitPartial, Hint: "ctl explain " + service, Err: err}
 }
 
 // withHint adds the next command to err, which says that the service name will not converge because of cause.
@@ -150,6 +151,9 @@ func (g *Group) Wait(ctx context.Context, show string) error {
 	var errs []error
 	for _, f := range failed {
 		errs = append(errs, withHint(fmt.Errorf("service %s: %w", f.Name, f.Err), f.Err, f.Name))
+	}
+	if len(errs) > 0 { // a limit that does not work would hide their exit code
+		return errors.Join(errs...)
 	}
 	for _, m := range g.services {
 		if converged, _ := g.Result(m.Name); converged {

@@ -59,7 +59,7 @@ func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error 
 		return err
 	}
 	goal := progress.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: version, Revision: v.GetService().GetTarget()}
-	return converge.Wait(ctx, c, api, idOf(v), ref, goal)
+	return awaitUpdate(ctx, c, api, v, goal, ref)
 }
 
 // beginPromotion returns a version of the service that has the promotion, which an interrupted command can have begun.

@@ -6,6 +6,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/converge"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -16,8 +18,11 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Usage: "remove services and their tasks", ArgsUsage: "SERVICE...", Before: requireService, Waiting: "service %s to be removed",
 		Confirm: objects.ConfirmPrefix(objects.Service, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
-			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: ref})
-			return err
+			resp, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: ref})
+			if err != nil {
+				return err
+			}
+			return converge.AwaitClosedPorts(ctx, api, &controlv1.Filter{Ids: []string{formatter.ID(resp.GetId())}})
 		},
 	}.Command(s)
 }

@@ -121,7 +121,15 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fil
 	if err := api.Streams().Println("%s", ref); err != nil || c.Bool("detach") {
 		return err
 	}
-	return converge.Wait(ctx, c, api, idOf(v), ref, goal)
+	return awaitUpdate(ctx, c, api, v, goal, ref)
+}
+
+// awaitUpdate waits for the tasks of a changed service, and then for the nodes that have to close one of its ports.
+func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *controlv1.ServiceView, goal progress.Goal, ref string) error {
+	if err := converge.Wait(ctx, c, api, idOf(v), ref, goal); err != nil {
+		return err
+	}
+	return converge.AwaitClosedPorts(ctx, api, &controlv1.Filter{Ids: []string{idOf(v)}})
 }
 
 // apply updates the current service. After a conflicting change it reads the service

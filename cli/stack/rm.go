@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -31,10 +32,14 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, name string) error {
 				api.Waiting("stack %s to be removed", name)
-				if err := remove(ctx, api, name); err != nil || c.Bool("detach") {
+				err := remove(ctx, api, name)
+				if err == nil && !c.Bool("detach") {
+					err = waitForEnd(ctx, api, name)
+				}
+				if err != nil {
 					return err
 				}
-				return waitForEnd(ctx, api, name)
+				return converge.AwaitClosedPorts(ctx, api, inStack(name))
 			})
 		}),
 	}

@@ -47,7 +47,10 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 	if d.c.Bool("detach") {
 		return nil
 	}
-	return seq.group.Wait(ctx, "ctl stack ps "+d.Name)
+	if err := seq.group.Wait(ctx, "ctl stack ps "+d.Name); err != nil {
+		return err
+	}
+	return converge.AwaitClosedPorts(ctx, d.api, inStack(d.Name))
 }
 
 // pendingChanges returns the services that wait for a change.

@@ -138,3 +138,31 @@ func TestRangesThatCoverAFamilyAdmitEveryone(t *testing.T) {
 		}
 	}
 }
+
+func TestAChangeClosesAPortIfItCanRefuseAFormerClient(t *testing.T) {
+	t.Parallel()
+	port := func(published, target uint32, from ...string) []*modelv1.PublishedPort {
+		return []*modelv1.PublishedPort{{Published: published, Target: target, From: from}}
+	}
+	udp := []*modelv1.PublishedPort{{Published: 80, Target: 8080, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}}
+	for name, tt := range map[string]struct {
+		old, next []*modelv1.PublishedPort
+		want      bool
+	}{
+		"the same port":    {port(80, 8080), port(80, 8080), false},
+		"a first port":     {nil, port(80, 8080, "10.0.0.1"), false},
+		"one more port":    {port(80, 8080), slices.Concat(port(81, 8080), port(80, 8080)), false},
+		"one more client":  {port(80, 8080, "10.0.0.1"), port(80, 8080, "10.0.0.1", "10.0.0.2"), false},
+		"a removed limit":  {port(80, 8080, "10.0.0.1"), port(80, 8080), false},
+		"a removed port":   {port(80, 8080), nil, true},
+		"another number":   {port(80, 8080), port(81, 8080), true},
+		"another target":   {port(80, 8080), port(80, 8081), true},
+		"another protocol": {port(80, 8080), udp, true},
+		"a new limit":      {port(80, 8080), port(80, 8080, "10.0.0.1"), true},
+		"one client fewer": {port(80, 8080, "10.0.0.1", "10.0.0.2"), port(80, 8080, "10.0.0.1"), true},
+	} {
+		if got := Closes(tt.old, tt.next); got != tt.want {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}

@@ -36,6 +36,24 @@ func LimitsOf(now []*modelv1.PublishedPort, earlier ...*modelv1.TaskTemplate) Li
 	return l
 }
 
+// Closes reports whether the ports next can refuse a client that the ports old lead to a container.
+func Closes(old, next []*modelv1.PublishedPort) bool {
+	byPublished := make(map[Port]*modelv1.PublishedPort, len(next))
+	for _, p := range next {
+		byPublished[Of(p)] = p
+	}
+	return slices.ContainsFunc(old, func(was *modelv1.PublishedPort) bool {
+		is := byPublished[Of(was)]
+		switch {
+		case is.GetTarget() != was.GetTarget():
+			return true
+		case IsLimited(is) && IsLimited(was):
+			return slices.ContainsFunc(was.GetFrom(), func(clients string) bool { return !slices.Contains(is.GetFrom(), clients) })
+		}
+		return IsLimited(is)
+	})
+}
+
 func (l Limits) add(p *modelv1.PublishedPort) {
 	if _, known := l.byTarget[targetOf(p)]; !known {
 		l.byTarget[targetOf(p)] = p.GetFrom()

@@ -114,6 +114,7 @@ var admissionSteps = []struct {
 	{(*admission).checkImageTrust, anyRequest},
 	{(*admission).claimNetworksAndFiles, anyRevision},
 	{(*admission).publishPorts, anyRequest | teamRules},
+	{(*admission).awaitClosedPorts, anyRequest},
 	{(*admission).keepClientData, anyRequest},
 	{(*admission).store, anyRevision | imageCheck | teamRelease | promotion},
 	{(*admission).checkTeamLimits, anyRequest},

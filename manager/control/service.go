@@ -206,7 +206,7 @@ func removeService(tx *store.Tx, x id.ID) error {
 		}
 	}
 	svc = proto.CloneOf(svc)
-	svc.Removing = true
+	svc.Removing, svc.UnconfirmedNodes = true, nodesBehindPorts(tx.Snapshot, svc)
 	if !svc.GetSpec().GetExclusive() {
 		if err := tx.Release(store.ClaimServiceName, svc.GetSpec().GetName(), x); err != nil {
 			return err

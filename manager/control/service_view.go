@@ -45,6 +45,11 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 	view.Identity = namesInCertificates(snap, svc, view.GetTemplate())
 	view.Images = lookup.ImageVerdicts(snap, svc)
 	view.MountFault = v.misplaced.Fault(snap, svc)
+	for _, n := range lookup.UnconfirmedNodes(snap, svc) {
+		view.UnconfirmedNodes = append(view.UnconfirmedNodes, &controlv1.UnconfirmedNode{
+			Name: display.NodeName(n), Down: n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN,
+		})
+	}
 	countRun(snap, view)
 	if svc.GetRemoving() {
 		view.Desired = 0

@@ -1,7 +1,7 @@
 // Package networks gives the nodes their numbers in the data path, deletes networks that
-// are being removed, and turns on the check of addresses between nodes.
+// are being removed, turns on the check of addresses between nodes, and finds out whether the nodes have closed a port.
 //
-// The leader calls Step and StartAddressCheck. Package control creates networks and starts their removal, and package
+// The leader calls Step, StartAddressCheck and ConfirmPorts. Package control creates networks and starts their removal, and package
 // reconcile gives addresses to tasks.
 //
 // Invariants: two nodes never have the same number. A network is deleted only after each of its

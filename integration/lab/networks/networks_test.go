@@ -20,6 +20,7 @@ func TestNetworks(t *testing.T) {
 		{name: "a manager shows what another node sees", run: inspect},
 		{name: "an update loses no connection", run: update},
 		{name: "an update loses no connection of a node without a manager", run: updateWithoutManager},
+		{name: "a port is closed only when each node has confirmed it", run: closePortsWithoutManager},
 		{name: "a host that has left a network passes connections on", run: leaveNetwork, long: true},
 		{name: "only the failed part is missing", run: failures},
 		{name: "containers pass the defaults of other firewalls, and not their specific rules", run: besideFirewalls},

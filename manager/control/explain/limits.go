@@ -9,6 +9,14 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// unconfirmedPorts adds the nodes on which a port that a change has removed or limited can still be open.
+func (e *explainer) unconfirmedPorts(svc *modelv1.Service) {
+	if nodes := lookup.UnconfirmedNodes(e.snap, svc); len(nodes) > 0 {
+		e.add(rankDegraded, svc.GetSpec().GetName()+": a removed or limited port can still be open on "+display.SomeNodeNames(nodes),
+			"ctl explain "+display.NodeRef(nodes[0]), "a node closes the port when it reaches a manager; a removed port with mode=host stays open until its task is replaced")
+	}
+}
+
 // limitedPorts adds who may connect to the limited ports of a service.
 func (e *explainer) limitedPorts(svc *modelv1.Service) {
 	_, limited := portspec.SplitLimited(e.publishedPorts(svc))

@@ -40,6 +40,7 @@ func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
 // service adds the reasons why a service is not as it should be. tasks are its current ones.
 func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
+	e.unconfirmedPorts(svc)
 	if svc.GetRemoving() {
 		left := slices.DeleteFunc(slices.Clone(tasks), (*store.Task).Terminal)
 		e.add(rankStopped, fmt.Sprintf("%s: it is being removed, and %d of its tasks have not ended", name, len(left)), "ctl service ps "+name, e.places(left)...)

@@ -47,7 +47,7 @@ var nodeRequests = map[dispatchv1.StreamKind]func(NodeScope, proto.Message) bool
 		return !slices.ContainsFunc(r.GetTasks(), s.hidesTask)
 	}),
 	dispatchv1.StreamKind_STREAM_KIND_CHECK_PORTS: when(func(_ NodeScope, r *dispatchv1.CheckPortsRequest) bool {
-		return len(r.GetListened()) == 0 && !r.GetProblems()
+		return len(r.GetListened())+len(r.GetConfirm()) == 0 && !r.GetProblems()
 	}),
 	// Filter limits the answers of these.
 	dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES: func(NodeScope, proto.Message) bool { return true },

@@ -3720,9 +3720,11 @@ type ServiceView struct {
 	// Absent: template has no identity. If each task gets its host name, dns_names has that name with its placeholders.
 	Identity *v1.ServiceNames `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`
 	// Absent: no running task of template writes its data to the wrong place.
-	MountFault    *MountFault `protobuf:"bytes,13,opt,name=mount_fault,json=mountFault,proto3" json:"mount_fault,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MountFault *MountFault `protobuf:"bytes,13,opt,name=mount_fault,json=mountFault,proto3" json:"mount_fault,omitempty"`
+	// The nodes of service.unconfirmed_nodes. Empty: each removed port and each limit is in effect on all nodes.
+	UnconfirmedNodes []*UnconfirmedNode `protobuf:"bytes,14,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ServiceView) Reset() {
@@ -3846,6 +3848,67 @@ func (x *ServiceView) GetMountFault() *MountFault {
 	return nil
 }
 
+func (x *ServiceView) GetUnconfirmedNodes() []*UnconfirmedNode {
+	if x != nil {
+		return x.UnconfirmedNodes
+	}
+	return nil
+}
+
+// UnconfirmedNode is a node that may still admit clients that a change of a service has excluded.
+type UnconfirmedNode struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The node is Down, so no confirmation is to be expected soon.
+	Down          bool `protobuf:"varint,2,opt,name=down,proto3" json:"down,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnconfirmedNode) Reset() {
+	*x = UnconfirmedNode{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnconfirmedNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnconfirmedNode) ProtoMessage() {}
+
+func (x *UnconfirmedNode) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnconfirmedNode.ProtoReflect.Descriptor instead.
+func (*UnconfirmedNode) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *UnconfirmedNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UnconfirmedNode) GetDown() bool {
+	if x != nil {
+		return x.Down
+	}
+	return false
+}
+
 // MountFault states that a task has filled a VOLUME of its image while its named volume is still empty.
 type MountFault struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3862,7 +3925,7 @@ type MountFault struct {
 
 func (x *MountFault) Reset() {
 	*x = MountFault{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +3937,7 @@ func (x *MountFault) String() string {
 func (*MountFault) ProtoMessage() {}
 
 func (x *MountFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +3950,7 @@ func (x *MountFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountFault.ProtoReflect.Descriptor instead.
 func (*MountFault) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MountFault) GetMessage() string {
@@ -3925,7 +3988,7 @@ type NetworkSummary struct {
 
 func (x *NetworkSummary) Reset() {
 	*x = NetworkSummary{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4000,7 @@ func (x *NetworkSummary) String() string {
 func (*NetworkSummary) ProtoMessage() {}
 
 func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4013,7 @@ func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSummary.ProtoReflect.Descriptor instead.
 func (*NetworkSummary) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NetworkSummary) GetId() []byte {
@@ -3991,7 +4054,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4003,7 +4066,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4016,7 +4079,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListServicesRequest) GetFilter() *Filter {
@@ -4044,7 +4107,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4056,7 +4119,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4069,7 +4132,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceView {
@@ -4095,7 +4158,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4107,7 +4170,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4120,7 +4183,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -4139,7 +4202,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4214,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4227,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetServiceResponse) GetService() *ServiceView {
@@ -4212,7 +4275,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4287,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4300,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UpdateServiceRequest) GetRequestId() []byte {
@@ -4351,7 +4414,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +4426,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +4439,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UpdateServiceResponse) GetId() []byte {
@@ -4417,7 +4480,7 @@ type RemoveServiceRequest struct {
 
 func (x *RemoveServiceRequest) Reset() {
 	*x = RemoveServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4429,7 +4492,7 @@ func (x *RemoveServiceRequest) String() string {
 func (*RemoveServiceRequest) ProtoMessage() {}
 
 func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4442,7 +4505,7 @@ func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoveServiceRequest) GetRequestId() []byte {
@@ -4468,7 +4531,7 @@ type RemoveServiceResponse struct {
 
 func (x *RemoveServiceResponse) Reset() {
 	*x = RemoveServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4543,7 @@ func (x *RemoveServiceResponse) String() string {
 func (*RemoveServiceResponse) ProtoMessage() {}
 
 func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4556,7 @@ func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveServiceResponse) GetId() []byte {
@@ -4513,7 +4576,7 @@ type CreateNetworkRequest struct {
 
 func (x *CreateNetworkRequest) Reset() {
 	*x = CreateNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +4588,7 @@ func (x *CreateNetworkRequest) String() string {
 func (*CreateNetworkRequest) ProtoMessage() {}
 
 func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +4601,7 @@ func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CreateNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateNetworkRequest) GetRequestId() []byte {
@@ -4566,7 +4629,7 @@ type CreateNetworkResponse struct {
 
 func (x *CreateNetworkResponse) Reset() {
 	*x = CreateNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4641,7 @@ func (x *CreateNetworkResponse) String() string {
 func (*CreateNetworkResponse) ProtoMessage() {}
 
 func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4654,7 @@ func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CreateNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateNetworkResponse) GetId() []byte {
@@ -4618,7 +4681,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4693,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4706,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListNetworksRequest) GetFilter() *Filter {
@@ -4672,7 +4735,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4684,7 +4747,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4697,7 +4760,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*v1.Network {
@@ -4723,7 +4786,7 @@ type GetNetworkRequest struct {
 
 func (x *GetNetworkRequest) Reset() {
 	*x = GetNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4798,7 @@ func (x *GetNetworkRequest) String() string {
 func (*GetNetworkRequest) ProtoMessage() {}
 
 func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4811,7 @@ func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkRequest.ProtoReflect.Descriptor instead.
 func (*GetNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetNetworkRequest) GetRef() string {
@@ -4767,7 +4830,7 @@ type GetNetworkResponse struct {
 
 func (x *GetNetworkResponse) Reset() {
 	*x = GetNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4842,7 @@ func (x *GetNetworkResponse) String() string {
 func (*GetNetworkResponse) ProtoMessage() {}
 
 func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +4855,7 @@ func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkResponse.ProtoReflect.Descriptor instead.
 func (*GetNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetNetworkResponse) GetNetwork() *v1.Network {
@@ -4812,7 +4875,7 @@ type RemoveNetworkRequest struct {
 
 func (x *RemoveNetworkRequest) Reset() {
 	*x = RemoveNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +4887,7 @@ func (x *RemoveNetworkRequest) String() string {
 func (*RemoveNetworkRequest) ProtoMessage() {}
 
 func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +4900,7 @@ func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RemoveNetworkRequest) GetRequestId() []byte {
@@ -4863,7 +4926,7 @@ type RemoveNetworkResponse struct {
 
 func (x *RemoveNetworkResponse) Reset() {
 	*x = RemoveNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4875,7 +4938,7 @@ func (x *RemoveNetworkResponse) String() string {
 func (*RemoveNetworkResponse) ProtoMessage() {}
 
 func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4888,7 +4951,7 @@ func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RemoveNetworkResponse) GetId() []byte {
@@ -4910,7 +4973,7 @@ type CreateSecretRequest struct {
 
 func (x *CreateSecretRequest) Reset() {
 	*x = CreateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4922,7 +4985,7 @@ func (x *CreateSecretRequest) String() string {
 func (*CreateSecretRequest) ProtoMessage() {}
 
 func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4935,7 +4998,7 @@ func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretRequest.ProtoReflect.Descriptor instead.
 func (*CreateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateSecretRequest) GetRequestId() []byte {
@@ -4968,7 +5031,7 @@ type CreateSecretResponse struct {
 
 func (x *CreateSecretResponse) Reset() {
 	*x = CreateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4980,7 +5043,7 @@ func (x *CreateSecretResponse) String() string {
 func (*CreateSecretResponse) ProtoMessage() {}
 
 func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4993,7 +5056,7 @@ func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretResponse.ProtoReflect.Descriptor instead.
 func (*CreateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateSecretResponse) GetId() []byte {
@@ -5013,7 +5076,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5088,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5101,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListSecretsRequest) GetFilter() *Filter {
@@ -5069,7 +5132,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5144,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5157,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*v1.File {
@@ -5127,7 +5190,7 @@ type GetSecretRequest struct {
 
 func (x *GetSecretRequest) Reset() {
 	*x = GetSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5202,7 @@ func (x *GetSecretRequest) String() string {
 func (*GetSecretRequest) ProtoMessage() {}
 
 func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5215,7 @@ func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetSecretRequest) GetRef() string {
@@ -5173,7 +5236,7 @@ type GetSecretResponse struct {
 
 func (x *GetSecretResponse) Reset() {
 	*x = GetSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5185,7 +5248,7 @@ func (x *GetSecretResponse) String() string {
 func (*GetSecretResponse) ProtoMessage() {}
 
 func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5198,7 +5261,7 @@ func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetSecretResponse) GetSecret() *v1.File {
@@ -5231,7 +5294,7 @@ type UpdateSecretRequest struct {
 
 func (x *UpdateSecretRequest) Reset() {
 	*x = UpdateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5243,7 +5306,7 @@ func (x *UpdateSecretRequest) String() string {
 func (*UpdateSecretRequest) ProtoMessage() {}
 
 func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5256,7 +5319,7 @@ func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *UpdateSecretRequest) GetRequestId() []byte {
@@ -5303,7 +5366,7 @@ type UpdateSecretResponse struct {
 
 func (x *UpdateSecretResponse) Reset() {
 	*x = UpdateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5315,7 +5378,7 @@ func (x *UpdateSecretResponse) String() string {
 func (*UpdateSecretResponse) ProtoMessage() {}
 
 func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5328,7 +5391,7 @@ func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretResponse.ProtoReflect.Descriptor instead.
 func (*UpdateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *UpdateSecretResponse) GetId() []byte {
@@ -5348,7 +5411,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5360,7 +5423,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5373,7 +5436,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RemoveSecretRequest) GetRequestId() []byte {
@@ -5401,7 +5464,7 @@ type RemoveSecretResponse struct {
 
 func (x *RemoveSecretResponse) Reset() {
 	*x = RemoveSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5476,7 @@ func (x *RemoveSecretResponse) String() string {
 func (*RemoveSecretResponse) ProtoMessage() {}
 
 func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5489,7 @@ func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretResponse.ProtoReflect.Descriptor instead.
 func (*RemoveSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RemoveSecretResponse) GetId() []byte {
@@ -5455,7 +5518,7 @@ type CreateConfigRequest struct {
 
 func (x *CreateConfigRequest) Reset() {
 	*x = CreateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5530,7 @@ func (x *CreateConfigRequest) String() string {
 func (*CreateConfigRequest) ProtoMessage() {}
 
 func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5543,7 @@ func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigRequest.ProtoReflect.Descriptor instead.
 func (*CreateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateConfigRequest) GetRequestId() []byte {
@@ -5513,7 +5576,7 @@ type CreateConfigResponse struct {
 
 func (x *CreateConfigResponse) Reset() {
 	*x = CreateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5588,7 @@ func (x *CreateConfigResponse) String() string {
 func (*CreateConfigResponse) ProtoMessage() {}
 
 func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5601,7 @@ func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigResponse.ProtoReflect.Descriptor instead.
 func (*CreateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CreateConfigResponse) GetId() []byte {
@@ -5558,7 +5621,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5570,7 +5633,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5583,7 +5646,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListConfigsRequest) GetFilter() *Filter {
@@ -5614,7 +5677,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5626,7 +5689,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5639,7 +5702,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*v1.File {
@@ -5672,7 +5735,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5684,7 +5747,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5697,7 +5760,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetConfigRequest) GetRef() string {
@@ -5718,7 +5781,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +5793,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +5806,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetConfigResponse) GetConfig() *v1.File {
@@ -5774,7 +5837,7 @@ type UpdateConfigRequest struct {
 
 func (x *UpdateConfigRequest) Reset() {
 	*x = UpdateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5786,7 +5849,7 @@ func (x *UpdateConfigRequest) String() string {
 func (*UpdateConfigRequest) ProtoMessage() {}
 
 func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5799,7 +5862,7 @@ func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigRequest.ProtoReflect.Descriptor instead.
 func (*UpdateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UpdateConfigRequest) GetRequestId() []byte {
@@ -5839,7 +5902,7 @@ type UpdateConfigResponse struct {
 
 func (x *UpdateConfigResponse) Reset() {
 	*x = UpdateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +5914,7 @@ func (x *UpdateConfigResponse) String() string {
 func (*UpdateConfigResponse) ProtoMessage() {}
 
 func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5864,7 +5927,7 @@ func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigResponse.ProtoReflect.Descriptor instead.
 func (*UpdateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *UpdateConfigResponse) GetId() []byte {
@@ -5884,7 +5947,7 @@ type RemoveConfigRequest struct {
 
 func (x *RemoveConfigRequest) Reset() {
 	*x = RemoveConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5896,7 +5959,7 @@ func (x *RemoveConfigRequest) String() string {
 func (*RemoveConfigRequest) ProtoMessage() {}
 
 func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5909,7 +5972,7 @@ func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RemoveConfigRequest) GetRequestId() []byte {
@@ -5937,7 +6000,7 @@ type RemoveConfigResponse struct {
 
 func (x *RemoveConfigResponse) Reset() {
 	*x = RemoveConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6012,7 @@ func (x *RemoveConfigResponse) String() string {
 func (*RemoveConfigResponse) ProtoMessage() {}
 
 func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6025,7 @@ func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RemoveConfigResponse) GetId() []byte {
@@ -5996,7 +6059,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6071,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6084,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -6065,7 +6128,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6077,7 +6140,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6090,7 +6153,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -6140,7 +6203,7 @@ type TaskView struct {
 
 func (x *TaskView) Reset() {
 	*x = TaskView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6152,7 +6215,7 @@ func (x *TaskView) String() string {
 func (*TaskView) ProtoMessage() {}
 
 func (x *TaskView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6228,7 @@ func (x *TaskView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskView.ProtoReflect.Descriptor instead.
 func (*TaskView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *TaskView) GetTask() *v1.Task {
@@ -6266,7 +6329,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6341,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6291,7 +6354,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListTasksRequest) GetFilter() *Filter {
@@ -6335,7 +6398,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6410,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6423,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskView {
@@ -6397,7 +6460,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6409,7 +6472,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6422,7 +6485,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -6472,7 +6535,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6484,7 +6547,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6497,7 +6560,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -6572,7 +6635,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6584,7 +6647,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6597,7 +6660,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -6649,7 +6712,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6724,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6674,7 +6737,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -6738,7 +6801,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6750,7 +6813,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6763,7 +6826,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -6826,7 +6889,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +6901,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +6914,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Event) GetType() string {
@@ -6920,7 +6983,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6932,7 +6995,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6945,7 +7008,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -6992,7 +7055,7 @@ type LoginResponse struct {
 
 func (x *LoginResponse) Reset() {
 	*x = LoginResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7067,7 @@ func (x *LoginResponse) String() string {
 func (*LoginResponse) ProtoMessage() {}
 
 func (x *LoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7080,7 @@ func (x *LoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
 func (*LoginResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LoginResponse) GetIssued() *IssuedUser {
@@ -7046,7 +7109,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7121,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7134,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -7132,7 +7195,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7144,7 +7207,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7157,7 +7220,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -7176,7 +7239,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7188,7 +7251,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7201,7 +7264,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -7224,7 +7287,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7236,7 +7299,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7249,7 +7312,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -7282,7 +7345,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7357,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7370,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -7326,7 +7389,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7401,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7414,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -7371,7 +7434,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7383,7 +7446,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7396,7 +7459,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -7422,7 +7485,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7434,7 +7497,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7447,7 +7510,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -7470,7 +7533,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7482,7 +7545,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7495,7 +7558,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -7535,7 +7598,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7547,7 +7610,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7560,7 +7623,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7580,7 +7643,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7655,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7668,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7631,7 +7694,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7643,7 +7706,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7656,7 +7719,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7678,7 +7741,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7690,7 +7753,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7703,7 +7766,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7729,7 +7792,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7741,7 +7804,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +7817,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7772,7 +7835,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7784,7 +7847,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7797,7 +7860,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 type ListManagersResponse struct {
@@ -7811,7 +7874,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +7886,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +7899,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7877,7 +7940,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7889,7 +7952,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7902,7 +7965,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -7996,7 +8059,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8008,7 +8071,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8021,7 +8084,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -8054,7 +8117,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8066,7 +8129,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8079,7 +8142,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -8103,7 +8166,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8115,7 +8178,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8128,7 +8191,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -8162,7 +8225,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +8237,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8250,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -8208,7 +8271,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8220,7 +8283,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8233,7 +8296,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -8260,7 +8323,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8272,7 +8335,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8285,7 +8348,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -8311,7 +8374,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8386,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8399,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -8356,7 +8419,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8368,7 +8431,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8381,7 +8444,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -8409,7 +8472,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8421,7 +8484,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8434,7 +8497,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -8461,7 +8524,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8473,7 +8536,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8486,7 +8549,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -8514,7 +8577,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8526,7 +8589,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8539,7 +8602,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8564,7 +8627,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8576,7 +8639,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8589,7 +8652,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8609,7 +8672,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8621,7 +8684,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8634,7 +8697,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8677,7 +8740,7 @@ type UnsavedUnlockKey struct {
 
 func (x *UnsavedUnlockKey) Reset() {
 	*x = UnsavedUnlockKey{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8689,7 +8752,7 @@ func (x *UnsavedUnlockKey) String() string {
 func (*UnsavedUnlockKey) ProtoMessage() {}
 
 func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8702,7 +8765,7 @@ func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsavedUnlockKey.ProtoReflect.Descriptor instead.
 func (*UnsavedUnlockKey) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *UnsavedUnlockKey) GetManager() string {
@@ -8734,7 +8797,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8746,7 +8809,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8759,7 +8822,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8800,7 +8863,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8812,7 +8875,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8825,7 +8888,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8853,7 +8916,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8865,7 +8928,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8878,7 +8941,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -8903,7 +8966,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8915,7 +8978,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8928,7 +8991,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 type ReadAuditRequest struct {
@@ -8953,7 +9016,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8965,7 +9028,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8978,7 +9041,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -9049,7 +9112,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9061,7 +9124,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9074,7 +9137,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -9124,7 +9187,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9136,7 +9199,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9149,7 +9212,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -9193,7 +9256,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9205,7 +9268,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9218,7 +9281,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -9262,7 +9325,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9274,7 +9337,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9287,7 +9350,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -9342,7 +9405,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9354,7 +9417,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9367,7 +9430,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9395,7 +9458,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9407,7 +9470,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9420,7 +9483,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9537,7 +9600,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9549,7 +9612,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9562,7 +9625,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9596,7 +9659,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9608,7 +9671,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +9684,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9650,7 +9713,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +9725,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +9738,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9997,7 +10060,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xd7\x04\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa6\x05\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -10013,7 +10076,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06images\x18\v \x03(\v2\x1d.skep.control.v1.ImageVerdictR\x06images\x127\n" +
 	"\bidentity\x18\f \x01(\v2\x1b.skep.model.v1.ServiceNamesR\bidentity\x12<\n" +
 	"\vmount_fault\x18\r \x01(\v2\x1b.skep.control.v1.MountFaultR\n" +
-	"mountFault\"Z\n" +
+	"mountFault\x12M\n" +
+	"\x11unconfirmed_nodes\x18\x0e \x03(\v2 .skep.control.v1.UnconfirmedNodeR\x10unconfirmedNodes\"9\n" +
+	"\x0fUnconfirmedNode\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04down\x18\x02 \x01(\bR\x04down\"Z\n" +
 	"\n" +
 	"MountFault\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x18\n" +
@@ -10710,7 +10777,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10769,627 +10836,629 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*NetworkRef)(nil),                      // 54: skep.control.v1.NetworkRef
 	(*CreateServiceResponse)(nil),           // 55: skep.control.v1.CreateServiceResponse
 	(*ServiceView)(nil),                     // 56: skep.control.v1.ServiceView
-	(*MountFault)(nil),                      // 57: skep.control.v1.MountFault
-	(*NetworkSummary)(nil),                  // 58: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),             // 59: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),            // 60: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),               // 61: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),              // 62: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),            // 63: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),           // 64: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),            // 65: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),           // 66: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),            // 67: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),           // 68: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),             // 69: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),            // 70: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),               // 71: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),              // 72: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),            // 73: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),           // 74: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),             // 75: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),            // 76: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),              // 77: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),             // 78: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),                // 79: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),               // 80: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),             // 81: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),            // 82: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),             // 83: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),            // 84: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),             // 85: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),            // 86: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),              // 87: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),             // 88: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),                // 89: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),               // 90: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),             // 91: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),            // 92: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),             // 93: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),            // 94: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),             // 95: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),            // 96: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                        // 97: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),                // 98: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 99: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),             // 100: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),            // 101: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),              // 102: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                     // 103: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),             // 104: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                           // 105: skep.control.v1.Event
-	(*IssuedUser)(nil),                      // 106: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                   // 107: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),               // 108: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),              // 109: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),                // 110: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 111: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),                  // 112: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),                 // 113: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),               // 114: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),              // 115: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),              // 116: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),             // 117: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),                // 118: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),               // 119: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),     // 120: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil),    // 121: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),             // 122: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),            // 123: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),              // 124: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),             // 125: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),               // 126: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),              // 127: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),                 // 128: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),                // 129: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),              // 130: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),             // 131: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),               // 132: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),              // 133: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),               // 134: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),              // 135: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),             // 136: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),            // 137: skep.control.v1.GetUnlockKeyResponse
-	(*UnsavedUnlockKey)(nil),                // 138: skep.control.v1.UnsavedUnlockKey
-	(*RotateUnlockKeyRequest)(nil),          // 139: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 140: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 141: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 142: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 143: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 144: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 145: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 146: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 147: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 148: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 149: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 150: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 151: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 152: skep.control.v1.TrialRefusal
-	nil,                                     // 153: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 154: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 155: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 156: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 157: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 158: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 159: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 160: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 161: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 162: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 163: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 164: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 165: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 166: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 167: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 168: skep.model.v1.Node
-	(v1.Membership)(0),                      // 169: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 170: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 171: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 172: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 173: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 174: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 175: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 176: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 177: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 178: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 179: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 180: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 181: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 182: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 183: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 184: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 185: skep.model.v1.File
-	(*FileUser)(nil),                        // 186: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 187: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 188: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 189: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 190: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 191: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 192: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 193: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 194: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 195: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 196: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 197: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 198: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 199: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 200: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 201: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 202: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 203: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 204: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 205: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 206: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 207: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 208: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 209: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 210: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 211: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 212: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 213: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 214: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 215: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 216: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 217: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 218: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 219: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 220: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 221: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 222: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 223: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 224: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 225: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 226: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 227: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 228: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 229: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 230: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 231: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 232: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 233: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 234: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 235: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 236: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 237: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 238: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 239: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 240: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 241: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 242: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 243: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 244: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 245: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 246: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 247: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 248: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 249: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 250: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 251: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 252: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 253: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 254: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 255: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 256: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 257: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 258: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 259: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 260: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 261: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 262: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 263: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 264: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 265: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 266: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 267: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 268: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 269: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 270: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 271: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 272: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 273: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 274: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 275: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 276: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 277: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 278: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 279: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 280: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 281: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 282: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 283: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 284: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 285: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 286: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 287: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 288: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 289: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 290: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 291: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 292: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 293: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 294: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 295: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 296: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 297: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 298: skep.control.v1.RemoveLoginRuleResponse
+	(*UnconfirmedNode)(nil),                 // 57: skep.control.v1.UnconfirmedNode
+	(*MountFault)(nil),                      // 58: skep.control.v1.MountFault
+	(*NetworkSummary)(nil),                  // 59: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),             // 60: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),            // 61: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),               // 62: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),              // 63: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),            // 64: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),           // 65: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),            // 66: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),           // 67: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),            // 68: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),           // 69: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),             // 70: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),            // 71: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),               // 72: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),              // 73: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),            // 74: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),           // 75: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),             // 76: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),            // 77: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),              // 78: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),             // 79: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),                // 80: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),               // 81: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),             // 82: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),            // 83: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),             // 84: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),            // 85: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),             // 86: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),            // 87: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),              // 88: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),             // 89: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),                // 90: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 91: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),             // 92: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),            // 93: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),             // 94: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),            // 95: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),             // 96: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),            // 97: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                        // 98: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),                // 99: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 100: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),             // 101: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),            // 102: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 103: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 104: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 105: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 106: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 107: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 108: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 109: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 110: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 111: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 112: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 113: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 114: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 115: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 116: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 117: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 118: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 119: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 120: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 121: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 122: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 123: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 124: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 125: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 126: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 127: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 128: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 129: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 130: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 131: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 132: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 133: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 134: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 135: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 136: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 137: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 138: skep.control.v1.GetUnlockKeyResponse
+	(*UnsavedUnlockKey)(nil),                // 139: skep.control.v1.UnsavedUnlockKey
+	(*RotateUnlockKeyRequest)(nil),          // 140: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 141: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 142: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 143: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 144: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 145: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 146: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 147: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 148: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 149: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 150: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 151: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 152: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 153: skep.control.v1.TrialRefusal
+	nil,                                     // 154: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 155: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 156: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 157: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 158: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 159: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 160: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 161: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 162: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 163: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 164: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 165: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 166: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 167: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 168: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 169: skep.model.v1.Node
+	(v1.Membership)(0),                      // 170: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 171: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 172: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 173: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 174: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 175: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 176: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 177: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 178: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 179: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 180: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 181: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 182: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 183: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 184: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 185: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 186: skep.model.v1.File
+	(*FileUser)(nil),                        // 187: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 188: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 189: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 190: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 191: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 192: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 193: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 194: skep.model.v1.JoinToken
+	(*TrialVersion)(nil),                    // 195: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 196: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 197: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 198: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 199: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 200: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 201: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 202: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 203: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 204: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 205: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 206: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 207: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 208: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 209: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 210: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 211: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 212: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 213: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 214: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 215: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 216: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 217: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 218: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 219: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 220: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 221: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 222: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 223: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 224: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 225: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 226: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 227: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 228: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 229: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 230: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 231: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 232: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 233: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 234: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 235: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 236: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 237: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 238: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 239: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 240: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 241: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 242: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 243: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 244: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 245: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 246: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 247: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 248: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 249: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 250: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 251: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 252: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 253: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 254: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 255: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 256: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 257: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 258: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 259: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 260: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 261: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 262: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 263: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 264: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 265: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 266: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 267: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 268: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 269: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 270: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 271: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 272: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 273: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 274: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 275: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 276: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 277: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 278: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 279: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 280: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 281: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 282: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 283: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 284: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 285: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 286: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 287: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 288: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 289: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 290: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 291: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 292: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 293: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 294: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 295: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 296: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 297: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 298: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 299: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	157, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	158, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	159, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	160, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	158, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	159, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	160, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	161, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	161, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	160, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	162, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	160, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	163, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	162, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	161, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	163, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	161, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	164, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	160, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	161, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	164, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	165, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	165, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	163, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	166, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	164, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	167, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	167, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	168, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	166, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	164, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	167, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	165, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	168, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	168, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	169, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	167, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	169, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	170, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	168, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	170, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	171, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	171, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	172, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	172, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	173, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	173, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	153, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	167, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	174, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	154, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	174, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	154, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	168, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	175, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	155, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	174, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	175, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	63,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	64,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	175, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	176, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	177, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	178, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	176, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	177, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	178, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	179, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
 	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
 	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
-	176, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
-	177, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
-	179, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	177, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	177, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	58,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	180, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	181, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	57,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
-	30,  // 68: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 69: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	56,  // 70: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	56,  // 71: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	176, // 72: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	177, // 73: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	178, // 74: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	54,  // 75: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	52,  // 76: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	182, // 77: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 78: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 79: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	183, // 80: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	183, // 81: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	184, // 82: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 83: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 84: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	185, // 85: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	186, // 86: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	185, // 87: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	186, // 88: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	184, // 89: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	184, // 90: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 91: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 92: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	185, // 93: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	186, // 94: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	185, // 95: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	186, // 96: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	184, // 97: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	178, // 98: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	187, // 99: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	188, // 100: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	177, // 101: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 102: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 103: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	97,  // 104: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 105: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	97,  // 106: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	103, // 107: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	105, // 108: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	155, // 109: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	189, // 110: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	190, // 111: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	106, // 112: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	191, // 113: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	192, // 114: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	106, // 115: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 116: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	189, // 117: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	189, // 118: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	106, // 119: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	106, // 120: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	106, // 121: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	190, // 122: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	167, // 123: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	156, // 124: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	193, // 125: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 126: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	193, // 127: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	193, // 128: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	138, // 129: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 130: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	144, // 131: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	146, // 132: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	147, // 133: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	149, // 134: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	67,  // 135: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	150, // 136: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 137: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	63,  // 138: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	65,  // 139: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	194, // 140: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	195, // 141: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	184, // 142: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	152, // 143: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 144: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 145: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 146: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 147: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 148: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 149: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 150: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 151: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 152: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 153: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 154: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 155: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 156: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	59,  // 157: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	61,  // 158: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	63,  // 159: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	196, // 160: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	197, // 161: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 162: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	148, // 163: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	65,  // 164: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	198, // 165: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	199, // 166: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	67,  // 167: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	69,  // 168: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	71,  // 169: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	73,  // 170: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	75,  // 171: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	77,  // 172: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	79,  // 173: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	81,  // 174: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	200, // 175: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	201, // 176: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	83,  // 177: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	202, // 178: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 179: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	203, // 180: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	204, // 181: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	205, // 182: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	206, // 183: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	207, // 184: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	208, // 185: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	209, // 186: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 187: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	210, // 188: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	211, // 189: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	212, // 190: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	213, // 191: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	85,  // 192: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	87,  // 193: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	89,  // 194: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	91,  // 195: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	214, // 196: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	93,  // 197: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	215, // 198: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	216, // 199: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	95,  // 200: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	217, // 201: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	218, // 202: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	219, // 203: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	220, // 204: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	221, // 205: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	98,  // 206: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	222, // 207: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	223, // 208: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	224, // 209: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	225, // 210: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	226, // 211: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	227, // 212: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	228, // 213: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	229, // 214: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	100, // 215: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	230, // 216: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	108, // 217: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	110, // 218: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	112, // 219: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	114, // 220: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	116, // 221: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	118, // 222: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	120, // 223: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	122, // 224: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	124, // 225: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	126, // 226: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	128, // 227: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	130, // 228: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	132, // 229: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	134, // 230: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	102, // 231: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	136, // 232: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	139, // 233: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	141, // 234: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	143, // 235: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 236: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 237: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 238: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 239: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 240: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	231, // 241: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	232, // 242: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	233, // 243: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	234, // 244: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	235, // 245: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	236, // 246: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	237, // 247: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	238, // 248: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	239, // 249: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	240, // 250: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	241, // 251: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	242, // 252: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	243, // 253: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	244, // 254: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	245, // 255: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	246, // 256: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	247, // 257: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 258: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 259: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 260: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 261: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 262: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 263: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 264: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 265: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 266: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 267: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 268: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 269: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 270: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	60,  // 271: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	62,  // 272: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	64,  // 273: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	248, // 274: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	249, // 275: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 276: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	151, // 277: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	66,  // 278: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	250, // 279: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	251, // 280: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	68,  // 281: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	70,  // 282: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	72,  // 283: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	74,  // 284: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	76,  // 285: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	78,  // 286: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	80,  // 287: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	82,  // 288: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	252, // 289: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	253, // 290: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	84,  // 291: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	254, // 292: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 293: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	255, // 294: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	256, // 295: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	257, // 296: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	258, // 297: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	259, // 298: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	260, // 299: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	261, // 300: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 301: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	262, // 302: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	263, // 303: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	264, // 304: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	265, // 305: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	86,  // 306: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	88,  // 307: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	90,  // 308: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	92,  // 309: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	266, // 310: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	94,  // 311: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	267, // 312: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	268, // 313: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	96,  // 314: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	269, // 315: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	270, // 316: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	271, // 317: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	272, // 318: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	273, // 319: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	99,  // 320: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	274, // 321: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	275, // 322: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	276, // 323: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	277, // 324: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	278, // 325: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	279, // 326: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	280, // 327: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	281, // 328: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	101, // 329: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	282, // 330: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	109, // 331: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	111, // 332: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	113, // 333: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	115, // 334: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	117, // 335: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	119, // 336: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	121, // 337: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	123, // 338: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	125, // 339: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	127, // 340: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	129, // 341: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	131, // 342: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	133, // 343: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	135, // 344: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	104, // 345: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	137, // 346: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	140, // 347: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	142, // 348: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	145, // 349: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 350: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 351: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 352: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 353: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 354: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	283, // 355: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	284, // 356: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	285, // 357: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	286, // 358: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	287, // 359: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	288, // 360: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	289, // 361: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	107, // 362: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	290, // 363: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	291, // 364: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	292, // 365: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	293, // 366: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	294, // 367: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	295, // 368: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	296, // 369: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	297, // 370: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	298, // 371: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	258, // [258:372] is the sub-list for method output_type
-	144, // [144:258] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	177, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	178, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	180, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	178, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	178, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	59,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	181, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	182, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	58,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
+	57,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
+	30,  // 69: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 70: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	56,  // 71: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	56,  // 72: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	177, // 73: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	178, // 74: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	179, // 75: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 76: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	52,  // 77: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	183, // 78: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 79: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 80: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	184, // 81: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	184, // 82: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	185, // 83: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 84: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 85: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	186, // 86: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	187, // 87: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	186, // 88: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	187, // 89: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	185, // 90: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	185, // 91: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 92: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 93: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	186, // 94: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	187, // 95: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	186, // 96: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	187, // 97: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	185, // 98: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	179, // 99: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	188, // 100: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	189, // 101: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	178, // 102: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 103: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 104: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	98,  // 105: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 106: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	98,  // 107: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	104, // 108: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	106, // 109: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	156, // 110: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	190, // 111: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	191, // 112: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	107, // 113: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	192, // 114: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	193, // 115: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	107, // 116: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 117: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	190, // 118: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	190, // 119: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	107, // 120: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	107, // 121: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	107, // 122: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	191, // 123: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	168, // 124: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	157, // 125: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	194, // 126: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 127: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	194, // 128: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	194, // 129: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	139, // 130: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 131: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	145, // 132: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	147, // 133: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	148, // 134: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	150, // 135: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	68,  // 136: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	151, // 137: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 138: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	64,  // 139: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	66,  // 140: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	195, // 141: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	196, // 142: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	185, // 143: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	153, // 144: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 145: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 146: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 147: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 148: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 149: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 150: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 151: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 152: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 153: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 154: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 155: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 156: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 157: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	60,  // 158: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	62,  // 159: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	64,  // 160: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	197, // 161: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	198, // 162: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 163: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	149, // 164: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	66,  // 165: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	199, // 166: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	200, // 167: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	68,  // 168: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	70,  // 169: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	72,  // 170: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	74,  // 171: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	76,  // 172: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	78,  // 173: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	80,  // 174: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	82,  // 175: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	201, // 176: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	202, // 177: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	84,  // 178: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	203, // 179: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 180: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	204, // 181: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	205, // 182: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	206, // 183: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	207, // 184: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	208, // 185: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	209, // 186: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	210, // 187: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 188: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	211, // 189: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	212, // 190: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	213, // 191: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	214, // 192: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	86,  // 193: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	88,  // 194: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	90,  // 195: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	92,  // 196: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	215, // 197: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	94,  // 198: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	216, // 199: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	217, // 200: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	96,  // 201: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	218, // 202: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	219, // 203: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	220, // 204: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	221, // 205: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	222, // 206: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	99,  // 207: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	223, // 208: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	224, // 209: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	225, // 210: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	226, // 211: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	227, // 212: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	228, // 213: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	229, // 214: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	230, // 215: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	101, // 216: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	231, // 217: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	109, // 218: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	111, // 219: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	113, // 220: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	115, // 221: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	117, // 222: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	119, // 223: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	121, // 224: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	123, // 225: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	125, // 226: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	127, // 227: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	129, // 228: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	131, // 229: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	133, // 230: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	135, // 231: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	103, // 232: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	137, // 233: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	140, // 234: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	142, // 235: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	144, // 236: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 237: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 238: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 239: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 240: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 241: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	232, // 242: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	233, // 243: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	234, // 244: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	235, // 245: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	236, // 246: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	237, // 247: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	238, // 248: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	239, // 249: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	240, // 250: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	241, // 251: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	242, // 252: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	243, // 253: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	244, // 254: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	245, // 255: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	246, // 256: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	247, // 257: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	248, // 258: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 259: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 260: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 261: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 262: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 263: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 264: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 265: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 266: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 267: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 268: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 269: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 270: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 271: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	61,  // 272: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	63,  // 273: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	65,  // 274: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	249, // 275: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	250, // 276: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 277: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	152, // 278: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	67,  // 279: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	251, // 280: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	252, // 281: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	69,  // 282: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	71,  // 283: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	73,  // 284: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	75,  // 285: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	77,  // 286: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	79,  // 287: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	81,  // 288: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	83,  // 289: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	253, // 290: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	254, // 291: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	85,  // 292: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	255, // 293: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 294: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	256, // 295: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	257, // 296: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	258, // 297: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	259, // 298: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	260, // 299: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	261, // 300: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	262, // 301: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 302: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	263, // 303: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	264, // 304: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	265, // 305: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	266, // 306: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	87,  // 307: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	89,  // 308: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	91,  // 309: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	93,  // 310: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	267, // 311: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	95,  // 312: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	268, // 313: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	269, // 314: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	97,  // 315: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	270, // 316: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	271, // 317: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	272, // 318: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	273, // 319: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	274, // 320: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	100, // 321: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	275, // 322: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	276, // 323: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	277, // 324: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	278, // 325: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	279, // 326: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	280, // 327: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	281, // 328: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	282, // 329: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	102, // 330: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	283, // 331: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	110, // 332: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	112, // 333: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	114, // 334: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	116, // 335: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	118, // 336: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	120, // 337: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	122, // 338: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	124, // 339: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	126, // 340: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	128, // 341: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	130, // 342: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	132, // 343: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	134, // 344: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	136, // 345: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	105, // 346: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	138, // 347: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	141, // 348: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	143, // 349: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	146, // 350: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 351: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 352: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 353: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 354: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 355: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	284, // 356: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	285, // 357: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	286, // 358: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	287, // 359: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	288, // 360: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	289, // 361: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	290, // 362: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	108, // 363: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	291, // 364: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	292, // 365: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	293, // 366: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	294, // 367: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	295, // 368: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	296, // 369: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	297, // 370: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	298, // 371: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	299, // 372: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	259, // [259:373] is the sub-list for method output_type
+	145, // [145:259] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11420,8 +11489,8 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[100].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[147].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[101].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[148].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11435,7 +11504,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   155,
+			NumMessages:   156,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,7 +30,9 @@ type CheckPortsRequest struct {
 	// To which of these ports do the input rules admit nobody?
 	Closed []*v1.PublishedPort `protobuf:"bytes,2,rep,name=closed,proto3" json:"closed,omitempty"`
 	// What does the host check "published-ports" find now?
-	Problems      bool `protobuf:"varint,3,opt,name=problems,proto3" json:"problems,omitempty"`
+	Problems bool `protobuf:"varint,3,opt,name=problems,proto3" json:"problems,omitempty"`
+	// Which of these services has no further ports or clients in the kernel of the node? The node waits up to a second for that.
+	Confirm       []*ServicePorts `protobuf:"bytes,4,rep,name=confirm,proto3" json:"confirm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -86,18 +88,89 @@ func (x *CheckPortsRequest) GetProblems() bool {
 	return false
 }
 
+func (x *CheckPortsRequest) GetConfirm() []*ServicePorts {
+	if x != nil {
+		return x.Confirm
+	}
+	return nil
+}
+
+// ServicePorts are all published ports that a service may have. A service that is being removed has none.
+type ServicePorts struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service []byte                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// As in NetworkService and NetworkTask, but with the limited ones.
+	Ports         []*v1.PublishedPort `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	HostPorts     []*v1.PublishedPort `protobuf:"bytes,3,rep,name=host_ports,json=hostPorts,proto3" json:"host_ports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServicePorts) Reset() {
+	*x = ServicePorts{}
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServicePorts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServicePorts) ProtoMessage() {}
+
+func (x *ServicePorts) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServicePorts.ProtoReflect.Descriptor instead.
+func (*ServicePorts) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ServicePorts) GetService() []byte {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *ServicePorts) GetPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *ServicePorts) GetHostPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.HostPorts
+	}
+	return nil
+}
+
 type CheckPortsResponse struct {
-	state         protoimpl.MessageState         `protogen:"open.v1"`
-	Listeners     []*CheckPortsResponse_Listener `protobuf:"bytes,1,rep,name=listeners,proto3" json:"listeners,omitempty"`
-	Closed        []*CheckPortsResponse_Closed   `protobuf:"bytes,2,rep,name=closed,proto3" json:"closed,omitempty"`
-	Problems      []*v1.HostProblem              `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	state     protoimpl.MessageState         `protogen:"open.v1"`
+	Listeners []*CheckPortsResponse_Listener `protobuf:"bytes,1,rep,name=listeners,proto3" json:"listeners,omitempty"`
+	Closed    []*CheckPortsResponse_Closed   `protobuf:"bytes,2,rep,name=closed,proto3" json:"closed,omitempty"`
+	Problems  []*v1.HostProblem              `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	// Ids of services in CheckPortsRequest.confirm.
+	Confirmed     [][]byte `protobuf:"bytes,4,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckPortsResponse) Reset() {
 	*x = CheckPortsResponse{}
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[1]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -109,7 +182,7 @@ func (x *CheckPortsResponse) String() string {
 func (*CheckPortsResponse) ProtoMessage() {}
 
 func (x *CheckPortsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[1]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -122,7 +195,7 @@ func (x *CheckPortsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPortsResponse.ProtoReflect.Descriptor instead.
 func (*CheckPortsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{1}
+	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CheckPortsResponse) GetListeners() []*CheckPortsResponse_Listener {
@@ -146,6 +219,13 @@ func (x *CheckPortsResponse) GetProblems() []*v1.HostProblem {
 	return nil
 }
 
+func (x *CheckPortsResponse) GetConfirmed() [][]byte {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
 type CheckPortsResponse_Listener struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Index in CheckPortsRequest.listened.
@@ -158,7 +238,7 @@ type CheckPortsResponse_Listener struct {
 
 func (x *CheckPortsResponse_Listener) Reset() {
 	*x = CheckPortsResponse_Listener{}
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[2]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -170,7 +250,7 @@ func (x *CheckPortsResponse_Listener) String() string {
 func (*CheckPortsResponse_Listener) ProtoMessage() {}
 
 func (x *CheckPortsResponse_Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[2]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -183,7 +263,7 @@ func (x *CheckPortsResponse_Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPortsResponse_Listener.ProtoReflect.Descriptor instead.
 func (*CheckPortsResponse_Listener) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{1, 0}
+	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{2, 0}
 }
 
 func (x *CheckPortsResponse_Listener) GetPort() uint32 {
@@ -214,7 +294,7 @@ type CheckPortsResponse_Closed struct {
 
 func (x *CheckPortsResponse_Closed) Reset() {
 	*x = CheckPortsResponse_Closed{}
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[3]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -226,7 +306,7 @@ func (x *CheckPortsResponse_Closed) String() string {
 func (*CheckPortsResponse_Closed) ProtoMessage() {}
 
 func (x *CheckPortsResponse_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[3]
+	mi := &file_skep_dispatch_v1_ports_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -239,7 +319,7 @@ func (x *CheckPortsResponse_Closed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckPortsResponse_Closed.ProtoReflect.Descriptor instead.
 func (*CheckPortsResponse_Closed) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{1, 1}
+	return file_skep_dispatch_v1_ports_proto_rawDescGZIP(), []int{2, 1}
 }
 
 func (x *CheckPortsResponse_Closed) GetPort() uint32 {
@@ -267,15 +347,22 @@ var File_skep_dispatch_v1_ports_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_ports_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskep/dispatch/v1/ports.proto\x12\x10skep.dispatch.v1\x1a\x19skep/model/v1/model.proto\"\x9f\x01\n" +
+	"\x1cskep/dispatch/v1/ports.proto\x12\x10skep.dispatch.v1\x1a\x19skep/model/v1/model.proto\"\xd9\x01\n" +
 	"\x11CheckPortsRequest\x128\n" +
 	"\blistened\x18\x01 \x03(\v2\x1c.skep.model.v1.PublishedPortR\blistened\x124\n" +
 	"\x06closed\x18\x02 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x06closed\x12\x1a\n" +
-	"\bproblems\x18\x03 \x01(\bR\bproblems\"\xf7\x02\n" +
+	"\bproblems\x18\x03 \x01(\bR\bproblems\x128\n" +
+	"\aconfirm\x18\x04 \x03(\v2\x1e.skep.dispatch.v1.ServicePortsR\aconfirm\"\x99\x01\n" +
+	"\fServicePorts\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\fR\aservice\x122\n" +
+	"\x05ports\x18\x02 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x12;\n" +
+	"\n" +
+	"host_ports\x18\x03 \x03(\v2\x1c.skep.model.v1.PublishedPortR\thostPorts\"\x95\x03\n" +
 	"\x12CheckPortsResponse\x12K\n" +
 	"\tlisteners\x18\x01 \x03(\v2-.skep.dispatch.v1.CheckPortsResponse.ListenerR\tlisteners\x12C\n" +
 	"\x06closed\x18\x02 \x03(\v2+.skep.dispatch.v1.CheckPortsResponse.ClosedR\x06closed\x126\n" +
-	"\bproblems\x18\x03 \x03(\v2\x1a.skep.model.v1.HostProblemR\bproblems\x1a8\n" +
+	"\bproblems\x18\x03 \x03(\v2\x1a.skep.model.v1.HostProblemR\bproblems\x12\x1c\n" +
+	"\tconfirmed\x18\x04 \x03(\fR\tconfirmed\x1a8\n" +
 	"\bListener\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\tR\aprocess\x1a]\n" +
@@ -296,26 +383,30 @@ func file_skep_dispatch_v1_ports_proto_rawDescGZIP() []byte {
 	return file_skep_dispatch_v1_ports_proto_rawDescData
 }
 
-var file_skep_dispatch_v1_ports_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_skep_dispatch_v1_ports_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_skep_dispatch_v1_ports_proto_goTypes = []any{
 	(*CheckPortsRequest)(nil),           // 0: skep.dispatch.v1.CheckPortsRequest
-	(*CheckPortsResponse)(nil),          // 1: skep.dispatch.v1.CheckPortsResponse
-	(*CheckPortsResponse_Listener)(nil), // 2: skep.dispatch.v1.CheckPortsResponse.Listener
-	(*CheckPortsResponse_Closed)(nil),   // 3: skep.dispatch.v1.CheckPortsResponse.Closed
-	(*v1.PublishedPort)(nil),            // 4: skep.model.v1.PublishedPort
-	(*v1.HostProblem)(nil),              // 5: skep.model.v1.HostProblem
+	(*ServicePorts)(nil),                // 1: skep.dispatch.v1.ServicePorts
+	(*CheckPortsResponse)(nil),          // 2: skep.dispatch.v1.CheckPortsResponse
+	(*CheckPortsResponse_Listener)(nil), // 3: skep.dispatch.v1.CheckPortsResponse.Listener
+	(*CheckPortsResponse_Closed)(nil),   // 4: skep.dispatch.v1.CheckPortsResponse.Closed
+	(*v1.PublishedPort)(nil),            // 5: skep.model.v1.PublishedPort
+	(*v1.HostProblem)(nil),              // 6: skep.model.v1.HostProblem
 }
 var file_skep_dispatch_v1_ports_proto_depIdxs = []int32{
-	4, // 0: skep.dispatch.v1.CheckPortsRequest.listened:type_name -> skep.model.v1.PublishedPort
-	4, // 1: skep.dispatch.v1.CheckPortsRequest.closed:type_name -> skep.model.v1.PublishedPort
-	2, // 2: skep.dispatch.v1.CheckPortsResponse.listeners:type_name -> skep.dispatch.v1.CheckPortsResponse.Listener
-	3, // 3: skep.dispatch.v1.CheckPortsResponse.closed:type_name -> skep.dispatch.v1.CheckPortsResponse.Closed
-	5, // 4: skep.dispatch.v1.CheckPortsResponse.problems:type_name -> skep.model.v1.HostProblem
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 0: skep.dispatch.v1.CheckPortsRequest.listened:type_name -> skep.model.v1.PublishedPort
+	5, // 1: skep.dispatch.v1.CheckPortsRequest.closed:type_name -> skep.model.v1.PublishedPort
+	1, // 2: skep.dispatch.v1.CheckPortsRequest.confirm:type_name -> skep.dispatch.v1.ServicePorts
+	5, // 3: skep.dispatch.v1.ServicePorts.ports:type_name -> skep.model.v1.PublishedPort
+	5, // 4: skep.dispatch.v1.ServicePorts.host_ports:type_name -> skep.model.v1.PublishedPort
+	3, // 5: skep.dispatch.v1.CheckPortsResponse.listeners:type_name -> skep.dispatch.v1.CheckPortsResponse.Listener
+	4, // 6: skep.dispatch.v1.CheckPortsResponse.closed:type_name -> skep.dispatch.v1.CheckPortsResponse.Closed
+	6, // 7: skep.dispatch.v1.CheckPortsResponse.problems:type_name -> skep.model.v1.HostProblem
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_ports_proto_init() }
@@ -329,7 +420,7 @@ func file_skep_dispatch_v1_ports_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_ports_proto_rawDesc), len(file_skep_dispatch_v1_ports_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

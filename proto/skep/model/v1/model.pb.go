@@ -6401,9 +6401,12 @@ type Service struct {
 	PreviousRelease uint64 `protobuf:"varint,46,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
 	// What the managers have decided for the volumes whose mounts have no options, by the source of the mount. True: the mount pins
 	// its volume, as with the option pin. False: it does not. A source without an entry awaits the decision. From feature level 7.
-	DefaultPins   map[string]bool `protobuf:"bytes,47,rep,name=default_pins,json=defaultPins,proto3" json:"default_pins,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DefaultPins map[string]bool `protobuf:"bytes,47,rep,name=default_pins,json=defaultPins,proto3" json:"default_pins,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Ids of the nodes that may still admit clients that a change of the ports, or the removal of the service, has excluded. The
+	// change lists the nodes, and the leader removes each node that confirms the change. From feature level 7.
+	UnconfirmedNodes [][]byte `protobuf:"bytes,48,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -6600,6 +6603,13 @@ func (x *Service) GetPreviousRelease() uint64 {
 func (x *Service) GetDefaultPins() map[string]bool {
 	if x != nil {
 		return x.DefaultPins
+	}
+	return nil
+}
+
+func (x *Service) GetUnconfirmedNodes() [][]byte {
+	if x != nil {
+		return x.UnconfirmedNodes
 	}
 	return nil
 }
@@ -9963,7 +9973,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xe1\t\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x8e\n" +
+	"\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -9989,7 +10000,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\bcanaries\x18, \x01(\x04R\bcanaries\x12.\n" +
 	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x12)\n" +
 	"\x10previous_release\x18. \x01(\x04R\x0fpreviousRelease\x12J\n" +
-	"\fdefault_pins\x18/ \x03(\v2'.skep.model.v1.Service.DefaultPinsEntryR\vdefaultPins\x1aB\n" +
+	"\fdefault_pins\x18/ \x03(\v2'.skep.model.v1.Service.DefaultPinsEntryR\vdefaultPins\x12+\n" +
+	"\x11unconfirmed_nodes\x180 \x03(\fR\x10unconfirmedNodes\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a>\n" +
