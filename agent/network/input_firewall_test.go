@@ -531,6 +531,45 @@ func TestABanEndsOpenConnectionsToAPublishedPort(t *testing.T) {
 	})
 }
 
+// firewalld accepts translated flows before it looks at a ban.
+func TestABanStopsAClientWhoseDatagramsGetNoAnswer(t *testing.T) {
+	g := newFilteredHost(t)
+	g.stop()
+	probes := slices.DeleteFunc(allProbes(), func(p probe) bool { return p.protocol != "udp" || p.last == 101 || p.port != swarmPort })
+	shell(t, g.container.kernel, "nft 'table inet mute { chain input { type filter hook input priority 0; udp dport 7 drop; }; }'")
+	connections := make([]net.Conn, len(probes))
+	for i, p := range probes {
+		c, err := g.dial(p, false)
+		must(t, err)
+		defer c.Close()
+		connections[i] = c
+	}
+	// send sends a datagram in each flow, and compares the verdicts with those for the first and the second client.
+	send := func(want ...string) error {
+		errs := make([]error, len(probes))
+		var sending sync.WaitGroup
+		for i, p := range probes {
+			sending.Go(func() {
+				if got := verdictOn(connections[i], 1); got != want[p.client] {
+					errs[i] = fmt.Errorf("%+v: %s; want %s", p, got, want[p.client])
+				}
+			})
+		}
+		sending.Wait()
+		return errors.Join(errs...)
+	}
+	const endVerdicts = "for family in ip ip6; do nft flush set $family skep judged; done"
+	must(t, send("dropped", "dropped"))
+	g.onBoth(t, nftFirewall("ct status dnat accept; ip saddr $b4 reject; ip6 saddr $b6 reject; accept", ""))
+	networktest.Eventually(t, func() error { return send("dropped", "rejected") })
+	shell(t, g.kernel, endVerdicts)
+	must(t, send("dropped", "rejected"))
+	shell(t, g.container.kernel, "nft delete table inet mute")
+	networktest.Eventually(t, func() error { return send("open", "rejected") })
+	g.onBoth(t, nftFirewall("accept", ""))
+	networktest.Eventually(t, func() error { return send("open", "open") })
+}
+
 func TestPublishedPortsIgnoreInputRulesBelowTheirFeatureLevel(t *testing.T) {
 	g := newFilteredHost(t)
 	g.onBoth(t, nftFirewall("reject", ""))
