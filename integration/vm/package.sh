@@ -69,7 +69,8 @@ must 'removing stops all processes and keeps the node' 'apt-get remove -y skep <
 must 'removing leaves no firewall rules and no forwarding' '! nft list ruleset | grep skep && ! cat /proc/sys/net/ipv[46]/conf/*/forwarding | grep -vx 0'
 must 'removing stops a container with its stop signal' 'grep -q "on-INT got INT" /srv/t/log || { cat /srv/t/log; false; }'
 must 'systemd does not restart the daemon during the removal' "journalctl -u skep --since @$since >/tmp/log; grep -q Stopped /tmp/log && ! grep 'Scheduled restart' /tmp/log"
-must 'purging leaves nothing' 'apt-get purge -y skep </dev/null && ! find / -xdev -name "*skep*" -not -path "/root/*" -not -path "/proc/*" | grep .'
+must 'purging keeps the volumes' 'apt-get purge -y skep </dev/null && [ "$(ls -A /var/lib/skep)" = volumes ] && find /var/lib/skep/volumes -type f | grep -q .'
+must 'purging leaves nothing else' 'rm -r /var/lib/skep && ! find / -xdev -name "*skep*" -not -path "/root/*" -not -path "/proc/*" | grep .'
 must 'no unit has failed' '! systemctl --failed --no-legend | grep .'
 ./machine.sh off "$n"
 finish
