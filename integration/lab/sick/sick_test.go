@@ -51,7 +51,7 @@ func TestASickHostIsNoWorseThanADeadOne(t *testing.T) {
 		{"a single replica serves until it is replaced", setup{replicas: 1, flags: healthCheck}, servingOnFrozenDisk},
 		{"a single replica serves during a drain", setup{replicas: 1, flags: healthCheck}, drainOfFrozenDisk},
 		{"a drain before the fault is known has a short gap", setup{replicas: 1}, earlyDrain},
-		{"a task with a volume is replaced only after its end", setup{replicas: 1, flags: "--mount source=data,target=/srv"}, keptUntilDead},
+		{"a task with a cache is replaced only after its end", setup{replicas: 1, flags: "--mount source=data,target=/srv,volume-opt=pin=false"}, keptUntilDead},
 		{"an exclusive task is replaced only after its end", setup{replicas: 1, flags: "--exclusive"}, keptUntilDead},
 		{"a dead replica with a stopped shim is replaced", setup{replicas: 3}, deadWithStoppedShim},
 		{"a restarted daemon finds a stopped shim", setup{replicas: 3, flags: healthCheck}, restartWithStoppedShim},
