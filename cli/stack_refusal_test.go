@@ -111,6 +111,8 @@ func TestADeploymentFailsIfANetworkWouldStayMoreOpenThanItsFileSays(t *testing.T
 		want          string
 	}{
 		{"{}", "{internal: true}", 1, "networks.back: network shop_back exists without internal: true, and a network never changes"},
+		{"{}", "{internal: true, external: true, name: shop_back}", 1, "networks.back.internal: the external network shop_back is not internal"},
+		{"{internal: true}", "{internal: true, external: true, name: shop_back}", 0, ""},
 		{"{driver_opts: {metadata: allow}}", "{}", 1, "exists with the option metadata=allow"},
 		{"{driver_opts: {teams: connect}}", "{}", 1, "exists with the option teams=connect"},
 		{"{}", `{driver_opts: {encrypted: ""}}`, 1, "networks.back.driver_opts.encrypted: the swarm does not encrypt its networks"},

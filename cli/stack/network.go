@@ -20,8 +20,12 @@ import (
 func (d *deployment) checkNetwork(n stackspec.Network) {
 	name := n.Spec.GetName()
 	have := d.have.networks[name]
+	isPredefined := name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork
+	exists := isPredefined || have != nil
 	switch {
-	case n.External && (name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork): // always there
+	case n.External && exists && n.Spec.GetInternal() && !have.GetSpec().GetInternal():
+		d.fault(n.Path.With("internal"), fmt.Errorf("the external network %s is not internal; use a network that was created with --internal", name))
+	case n.External && isPredefined:
 	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the dry run reports this network with the other broken rules
 	case n.External && have == nil:
 		d.fault(n.Path, missingNetwork(name))

@@ -18,7 +18,7 @@ import (
 // more access: ":5432:5432" is a port for all clients, "/:/data" mounts the whole host, and an empty user is root.
 var (
 	serviceAccess = []string{"ports", "volumes", "devices", "user"}
-	volumeAccess  = []string{"name", "external.name", "driver_opts.device"}
+	volumeAccess  = []string{"name", "external.name", "driver_opts.device", "driver_opts.o"}
 )
 
 // An accessFault is a setting that gives more access than its author means.
@@ -59,8 +59,10 @@ func (o outline) emptyVariables(d definition, section string, settings []string)
 	var visit func(path string, n *yaml.Node)
 	visit = func(path string, n *yaml.Node) {
 		if name := emptyVariable(o.written[n], d.lookup); name != "" {
+			found = append(found, accessFault{d.file, n.Line, path, fmt.Sprintf("the variable %s has no value; %s", name, setOrAllow(name))})
+		} else if name, gap := o.incomplete.usedIn(o.written[n], d.lookup); name != "" {
 			found = append(found, accessFault{d.file, n.Line, path,
-				fmt.Sprintf("the variable %s has no value; set it, or write ${%s:-} if it may be empty", name, name)})
+				fmt.Sprintf("the value of %s lacks the variable %s, which has no value at %s; %s", name, gap.variable, gap.at, setOrAllow(gap.variable))})
 		}
 		for i, item := range n.Content {
 			switch {
@@ -81,6 +83,10 @@ func (o outline) emptyVariables(d definition, section string, settings []string)
 		}
 	}
 	return found
+}
+
+func setOrAllow(variable string) string {
+	return fmt.Sprintf("set it, or write ${%s:-} if the setting may then give more access", variable)
 }
 
 // unguarded matches the escaped "$$", and the beginning of each variable whose empty value is used as it is: $NAME, ${NAME},
@@ -118,6 +124,9 @@ func wrongMounts(d definition) (found []accessFault) {
 		}
 		if option, unknown := unknownOption(item.Value); unknown {
 			add(fmt.Sprintf("the option %.40q does not exist; want ro, rw, nocopy or a propagation such as rslave", option))
+		}
+		if options := optionsOf(item.Value); slices.Contains(options, "ro") && slices.Contains(options, "rw") {
+			add("it has both ro and rw; want one of them")
 		}
 		if source := setting(item, "source"); textOf(setting(item, "type")) == types.VolumeTypeBind && source != nil && source.Value == "" {
 			add(`the source is empty; want a path, or "." for the directory of the stack file`)

@@ -40,10 +40,11 @@ func TestAnEmptyVariableNeverWidensAccess(t *testing.T) {
 		service + `user: "${V}:0"`:                                                     "services.db.user",
 		service + `<<: {ports: ["${V}:1:1"]}`:                                          "services.db.ports.0",
 		volume + `name: shop_$V`:                                                       "volumes.data.name",
+		volume + `driver_opts: {o: "bind,$V", type: none, device: /srv}`:               "volumes.data.driver_opts.o",
 		volume + `external: {name: $V}`:                                                "volumes.data.external.name",
 		volume + `driver_opts: {o: bind, type: none, device: "${V}/"}`:                 "volumes.data.driver_opts.device",
 	} {
-		want := "line 4: " + path + ": the variable V has no value; set it, or write ${V:-} if it may be empty"
+		want := "line 4: " + path + ": the variable V has no value; set it, or write ${V:-} if the setting may then give more access"
 		for _, environ := range [][]string{nil, {"V="}} {
 			if got := refusal(t, map[string]string{"s.yml": text}, environ...); got != "s.yml: "+want {
 				t.Errorf("%s\nwith %q: got %q, want %q", text, environ, got, want)
@@ -89,11 +90,36 @@ func TestOnlyTheValuesThatAServiceGetsNeedTheirVariables(t *testing.T) {
 	}
 }
 
+func TestAnEmptyVariableInAFileOfVariablesNeverWidensAccess(t *testing.T) {
+	t.Parallel()
+	const service = "services: {db: {image: x, command: $DATA, volumes: ['${DATA:-/srv}:/data']}}"
+	for env, refused := range map[string]bool{
+		"DATA=${ROOT}/": true, "export DATA = \"$ROOT/\" # it's $HOME": true, "ROOT=\nDATA=$ROOT/": true, "A=$ROOT/\nDATA=${A}etc": true, "DATA=$ROOT/ # ${": true,
+		"DATA=$ROOT": false, "DATA=${ROOT:-}/": false, "ROOT=/srv\nDATA=$ROOT/": false, "DATA=/srv # $ROOT": false, "DATA='/$ROOT'": false,
+		"PASSWORD=a$ROOT\nDATA=/srv": false, "DATA=$ROOT/\nDATA=/srv": false,
+	} {
+		for name, files := range map[string]map[string]string{
+			".env":  {"s.yml": service, ".env": env},
+			"o.env": {"s.yml": "include: [{path: o.yaml, env_file: o.env}]", "o.yaml": service, "o.env": env},
+		} {
+			got := refusal(t, files)
+			namesCause := strings.Contains(got, "volumes.0: the value of DATA lacks the variable ROOT") && strings.Contains(got, name+": line ")
+			if namesCause != refused || !refused && got != "" {
+				t.Errorf("%s with %q: got %q, want it refused: %v", name, env, got, refused)
+			}
+			if got := refusal(t, files, "DATA=/home"); got != "" {
+				t.Errorf("%s with %q, and DATA in the environment: got %q, want no error", name, env, got)
+			}
+		}
+	}
+}
+
 func TestAMountThatWouldBeWiderThanItIsWrittenIsRefused(t *testing.T) {
 	t.Parallel()
 	for mount, want := range map[string]string{
 		`"data:/data:readonly"`:                        `the option "readonly" does not exist`,
 		`"data:/data:z,$MODE"`:                         `the option "RO" does not exist`,
+		`"d:/data:ro,rw"`:                              "it has both ro and rw",
 		`"d:/data:r0"`:                                 `the option "r0" does not exist`,
 		`"C:/data:/data:noexec"`:                       `the option "noexec" does not exist`,
 		`{type: bind, source: "${V:-}", target: /www}`: "the source is empty",

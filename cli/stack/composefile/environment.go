@@ -27,7 +27,8 @@ func (f *File) readEnvironment(path string, environ []string) error {
 		return err
 	}
 	env := types.Mapping{}
-	if err := f.envBudget.parseVariables(path, text, env, withVariables(noVariables, process)); err != nil {
+	f.incomplete = incompleteValues{}
+	if err := f.envBudget.parseVariables(path, text, env, withVariables(noVariables, process), f.incomplete); err != nil {
 		return err
 	}
 	maps.Copy(env, process)
@@ -59,8 +60,9 @@ var envEntry = lazy.Regexp(`(?s)\A(?:[^=:#\n]*[=:][\t\v\f\r \x{85}\x{a0}]*(?:"(?
 
 // parseVariables adds the variables of a file in the format of .env to a map. Their values can refer to those of outer. It
 // gives the parser one entry at a time, because the parser's errors do not name the line at which an entry begins.
-func (b *budget) parseVariables(path string, text []byte, variables map[string]string, outer template.Mapping) error {
-	lookup := dotenv.LookupFn(b.counting(withVariables(outer, variables)))
+func (b *budget) parseVariables(path string, text []byte, variables map[string]string, outer template.Mapping, incomplete incompleteValues) error {
+	known := withVariables(outer, variables)
+	counting := b.counting(known)
 	for at := (Place{File: path, Line: 1}); len(text) > 0; {
 		entry := envEntry().Find(text)
 		b.values++
@@ -68,13 +70,19 @@ func (b *budget) parseVariables(path string, text []byte, variables map[string]s
 		if err := b.checkAt(at); err != nil {
 			return err
 		}
-		err := dotenv.ParseWithFormat(bytes.NewReader(entry), "", variables, lookup, dotenv.DotEnv)
+		defined, used := map[string]string{}, map[string]bool{} // a variable in a comment or in single quotes is not used
+		err := dotenv.ParseWithFormat(bytes.NewReader(entry), "", defined, func(name string) (string, bool) {
+			used[name] = true
+			return counting(name)
+		}, dotenv.DotEnv)
 		if err := b.checkAt(at); err != nil {
 			return err
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %s", at, envFault(err))
 		}
+		incomplete.add(at, string(entry), defined, used, known)
+		maps.Copy(variables, defined)
 		text, at.Line = text[len(entry):], at.Line+bytes.Count(entry, []byte("\n"))
 	}
 	return nil

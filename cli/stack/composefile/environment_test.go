@@ -18,7 +18,7 @@ func FuzzVariables(f *testing.F) {
 			return
 		}
 		got := map[string]string{}
-		err := new(budget).parseVariables(".env", []byte(text), got, noVariables)
+		err := new(budget).parseVariables(".env", []byte(text), got, noVariables, incompleteValues{})
 		want := map[string]string{}
 		wantErr := dotenv.ParseWithFormat(strings.NewReader(text), "", want, dotenv.LookupFn(withVariables(noVariables, want)), dotenv.DotEnv)
 		if (err == nil) != (wantErr == nil) || err == nil && !maps.Equal(got, want) {

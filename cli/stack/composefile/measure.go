@@ -3,6 +3,7 @@ package composefile
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path/filepath"
 
 	"github.com/compose-spec/compose-go/v2/consts"
@@ -33,7 +34,8 @@ type outline struct {
 	layers  map[string][]definition
 	volumes []definition
 	// written contains the original text of each value that had a dollar sign.
-	written map[*yaml.Node]string
+	written    map[*yaml.Node]string
+	incomplete incompleteValues
 }
 
 // A definition is the expanded text of a service or a volume in one document.
@@ -72,7 +74,7 @@ func (s services) add(more services) {
 // measure returns the outline of the stack with these variables, or an error if the stack exceeds a limit.
 func (f *File) measure(env types.Mapping, keepVariables bool) (outline, error) {
 	m := &measurement{budget: f.envBudget, keepVariables: keepVariables,
-		outline: outline{layers: make(map[string][]definition), written: make(map[*yaml.Node]string)},
+		outline: outline{layers: make(map[string][]definition), written: make(map[*yaml.Node]string), incomplete: maps.Clone(f.incomplete)},
 		seen:    make(map[string]bool), including: make(map[string]bool), extending: make(map[[2]string]bool)}
 	lookup := withVariables(withVariables(noVariables, map[string]string{consts.ComposeProjectName: projectName}), env)
 	_, err := m.project(scope{f.details.WorkingDir, f.details.WorkingDir, lookup}, f.documents)

@@ -85,7 +85,7 @@ func (m *measurement) readVariables(at Place, files []string, outer template.Map
 	for _, path := range files {
 		text, err := m.read(at, path)
 		if err == nil {
-			err = m.parseVariables(path, text, variables, outer)
+			err = m.parseVariables(path, text, variables, outer, m.incomplete)
 		}
 		if err != nil {
 			return nil, err

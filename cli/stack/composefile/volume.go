@@ -53,20 +53,25 @@ func (f *File) volumeWarnings() (warnings []string) {
 // unknownOption returns the first option in the short form of a volume that does not exist. compose-go ignores such an option, so
 // a volume with a mistyped "ro" would be writable.
 func unknownOption(text string) (option string, found bool) {
+	for _, option := range optionsOf(text) {
+		if !slices.Contains(volumeOptions, option) {
+			return option, true
+		}
+	}
+	return "", false
+}
+
+// optionsOf returns the options in the short form of a volume.
+func optionsOf(text string) []string {
 	if oneLetterVolume().MatchString(text) {
 		text = "_" + text
 	}
 	v, err := format.ParseVolume(text)
 	options, has := strings.CutPrefix(text, v.Source+":"+v.Target+":")
 	if err != nil || !has { // compose-go returns the error
-		return "", false
+		return nil
 	}
-	for option := range strings.SplitSeq(options, ",") {
-		if !slices.Contains(volumeOptions, option) {
-			return option, true
-		}
-	}
-	return "", false
+	return strings.Split(options, ",")
 }
 
 // createsHostPath returns the line in which a volume has create_host_path: true, or 0. The project does not tell: there,

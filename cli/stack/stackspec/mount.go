@@ -142,7 +142,7 @@ func (t *translator) tmpfs(at Path, text string) *modelv1.Mount {
 			}
 			out.TmpfsMode = uint32(mode)
 		default:
-			t.unsupported(at, "the option %s", option)
+			t.unsupported(at, "the option %s; want ro, size or mode", option)
 		}
 	}
 	return out

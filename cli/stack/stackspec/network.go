@@ -86,10 +86,10 @@ func (t *translator) stackNetworks() {
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.networks)) {
 		n := t.project.Networks[key]
-		out := Network{Path: Path{"networks", key}, External: bool(n.External), Spec: &modelv1.NetworkSpec{Name: t.networkName(n, key)}}
+		out := Network{Path: Path{"networks", key}, External: bool(n.External), Spec: &modelv1.NetworkSpec{Name: t.networkName(n, key), Internal: n.Internal}}
 		if !out.External {
 			out.Spec.Labels, out.Spec.Options = t.labels(n.Labels), t.networkOptions(out.Path.With("driver_opts"), n.DriverOpts)
-			out.Spec.Internal, out.Spec.Attachable, out.Spec.Ipv6 = n.Internal, n.Attachable, valueOr(n.EnableIPv6, false)
+			out.Spec.Attachable, out.Spec.Ipv6 = n.Attachable, valueOr(n.EnableIPv6, false)
 			for _, pool := range n.Ipam.Config {
 				if pool != nil && pool.Subnet != "" && !isIPv6(pool.Subnet) {
 					out.Spec.Subnets = append(out.Spec.Subnets, pool.Subnet)
