@@ -61,7 +61,7 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 		text string
 		portMapping
 	}
-	var unmatched []removal
+	var unmatched, byTarget []removal
 	for _, text := range p.f.StringSlice(rm) {
 		m, err := parsePorts(text)
 		if err == nil && len(m.from) > 0 {
@@ -74,6 +74,8 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 		count := len(ports)
 		if ports = slices.DeleteFunc(ports, m.matches); len(ports) == count {
 			unmatched = append(unmatched, removal{text, m})
+		} else if m.published == (portRange{}) {
+			byTarget = append(byTarget, removal{text, m})
 		}
 	}
 	added := p.newPorts(add, ports)
@@ -88,6 +90,12 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 				fmt.Sprintf("to close that port, use --%s %s", rm, ports[i])))
 		} else if p.host.Warn != nil {
 			p.host.Warn(fmt.Sprintf("--%s %s: the service publishes no such port", rm, m.text))
+		}
+	}
+	for _, m := range byTarget {
+		if i := slices.IndexFunc(ports, m.mayMeanPublished); i >= 0 {
+			p.refuse(rm, m.text, iostreams.WithHint(fmt.Errorf("this is the target of one port and the published number of another one, so %s would stay open", ports[i]),
+				fmt.Sprintf("name both numbers of the port to close, for example --%s %s", rm, ports[i])))
 		}
 	}
 	p.setPorts(add, svc, tpl, append(ports, added...))
@@ -207,15 +215,21 @@ func (m portMapping) matches(one limitedPort) bool {
 }
 
 // mayMean reports whether a mapping that does not match a port can be meant for that port. Users often name a port by its
-// published number, or omit the protocol.
+// published number, swap the numbers, or omit the protocol.
 func (m portMapping) mayMean(one limitedPort) bool {
 	switch {
 	case m.hasProtocol && m.protocol != one.protocol, m.mode != "" && m.mode != one.mode:
 		return false
 	case m.published != portRange{}:
-		return m.published.contains(one.published)
+		isSwapped := m.published.contains(one.target) && m.target.contains(one.published)
+		return m.published.contains(one.published) || isSwapped
 	}
 	return m.target.contains(one.published) || m.target.contains(one.target)
+}
+
+// mayMeanPublished reports whether a mapping with only a target can be meant as the published number of a port.
+func (m portMapping) mayMeanPublished(one limitedPort) bool {
+	return m.protocol == one.protocol && (m.mode == "" || m.mode == one.mode) && m.target.contains(one.published)
 }
 
 // parsePorts parses "8080:80/udp", "8000-8010:80-90" or "published=8080,target=80,mode=host,from=10.0.0.0/8".

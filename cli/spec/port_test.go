@@ -100,6 +100,8 @@ func TestARemovalThatWouldLeaveWhatItNamesFails(t *testing.T) {
 		"publish-rm=81":              "--publish-rm 81:8080/tcp",
 		"publish-rm=79-82":           "--publish-rm 81:8080/tcp",
 		"publish-rm=81:81":           "--publish-rm 81:8080/tcp",
+		"publish-rm=71:7001":         "--publish-rm 7001:71/tcp",
+		"publish-rm=8080":            "--publish-rm 8080:90/tcp",
 		"publish-rm=53":              "--publish-rm 5353:53/udp",
 		"publish-rm=5353/udp":        "--publish-rm 5353:53/udp",
 		"publish-rm=7001-7002:70-71": "--publish-rm 7001:71/tcp",
@@ -110,7 +112,7 @@ func TestARemovalThatWouldLeaveWhatItNamesFails(t *testing.T) {
 		"device-rm=/dev/modem":       "--device-rm /dev/ttyUSB0",
 	} {
 		svc, tpl := base()
-		svc.Ports = []*modelv1.PublishedPort{{Published: 81, Target: 8080}, {Published: 5353, Target: 53, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}}
+		svc.Ports = []*modelv1.PublishedPort{{Published: 81, Target: 8080}, {Published: 8080, Target: 90}, {Published: 5353, Target: 53, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}}
 		tpl.HostPorts = []*modelv1.PublishedPort{{Published: 7001, Target: 71}}
 		tpl.Secrets = []*modelv1.FileReference{{Name: "db", Target: "/run/secrets/password"}}
 		tpl.Configs = []*modelv1.FileReference{{Name: "app", Target: "/etc/app.conf"}}
