@@ -564,6 +564,14 @@ func TestABanStopsAClientWhoseDatagramsGetNoAnswer(t *testing.T) {
 	networktest.Eventually(t, func() error { return send("dropped", "rejected") })
 	shell(t, g.kernel, endVerdicts)
 	must(t, send("dropped", "rejected"))
+	for i, p := range probes {
+		if p.client == 0 {
+			continue
+		}
+		if got := verdictOn(connections[i], 1300); got != "rejected" {
+			t.Errorf("%+v: a large datagram is %s; want rejected", p, got)
+		}
+	}
 	shell(t, g.container.kernel, "nft delete table inet mute")
 	networktest.Eventually(t, func() error { return send("open", "rejected") })
 	g.onBoth(t, nftFirewall("accept", ""))
