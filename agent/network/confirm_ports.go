@@ -37,13 +37,34 @@ func (m *Manager) ConfirmPorts(ctx context.Context, services []*dispatchv1.Servi
 	}
 }
 
-// setServed records the result of an update of the kernel to s. After an error, the kernel can have any earlier state.
-func (m *Manager) setServed(s *state.State, err error) {
+// takeRemovedPorts moves the removed ports to those whose connections must end. Call it before you read the state for an update.
+func (m *Manager) takeRemovedPorts() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.served = s; err != nil {
-		m.served = nil
+	for _, port := range m.removedPorts {
+		m.endingPorts[port] = none{}
 	}
+	m.removedPorts = nil
+}
+
+// closePorts ends the connections of removed ports after the kernel has got the state s, and lets ConfirmPorts use that state.
+func (m *Manager) closePorts(s *state.State) error {
+	err := m.router.EndConnections(m.endingPorts)
+	if err == nil {
+		clear(m.endingPorts)
+	}
+	if err != nil || m.router.PortsError() != nil {
+		s = nil
+	}
+	m.setServed(s)
+	return err
+}
+
+// setServed records the state that the kernel has. It is nil after an error, because the kernel can then have any earlier state.
+func (m *Manager) setServed(s *state.State) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.served = s
 	close(m.onServed)
 	m.onServed = make(chan struct{})
 }

@@ -31,7 +31,8 @@ func (m *Manager) Simulate(ctx context.Context, r SimulatedRouter) {
 	for ctx.Err() == nil {
 		if s, _, _ := m.current(); s != nil {
 			m.portInUse.Store(errors.Is(r.Update(s, m.silentNodes()), syscall.EADDRINUSE))
-			m.setServed(s, nil)
+			m.takeRemovedPorts()
+			m.setServed(s)
 		}
 		select {
 		case <-ctx.Done():

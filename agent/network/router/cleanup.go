@@ -79,8 +79,12 @@ func (c *cleanup) changesPorts() bool {
 // wrong place. It also returns the errors of the update on which only some connections depend: those over IPv6, and those of the
 // host's routing rules and filters.
 func (r *Router) Complete() error {
-	return errors.Join(r.ipv6Err, r.copiesErr, r.filtersErr, r.cleanUp())
+	r.cleanUpErr = r.cleanUp()
+	return errors.Join(r.PortsError(), r.copiesErr, r.filtersErr)
 }
+
+// PortsError returns those errors of the last Complete after which a client can still reach a port that the update has closed.
+func (r *Router) PortsError() error { return errors.Join(r.ipv6Err, r.cleanUpErr) }
 
 // cleanUp completes the last update. If it fails, the next update compares all objects.
 func (r *Router) cleanUp() error {

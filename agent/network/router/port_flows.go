@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/diff"
 	"github.com/skep-project/skep/agent/network/netns"
@@ -31,6 +32,24 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 		r.udpPorts = ports
 	}
 	return err
+}
+
+// EndConnections deletes the TCP connections that have begun at some published ports. The next packet of either side gets a reset.
+func (r *Router) EndConnections(ports map[uint16]none) error {
+	if len(ports) == 0 || !netns.Exists(r.Namespace()) {
+		return nil
+	}
+	router, err := openKernel(r.Namespace())
+	if err != nil {
+		return err
+	}
+	defer router.close()
+	return r.beside(func() error {
+		return router.deleteFlows(func(f *netlink.ConntrackFlow) bool {
+			_, ended := ports[f.Forward.DstPort]
+			return ended && f.Forward.Protocol == unix.IPPROTO_TCP && ipv4Of(f.Forward.DstIP) == plan.RouterAddress.Addr()
+		})
+	})
 }
 
 // deleteFloatingFlows deletes the UDP flows to published ports that began before their address was a floating one.

@@ -116,6 +116,8 @@ type Router struct {
 	ipv6Failed      time.Time
 	// ipv6Err is why the last apply has failed over IPv6. Connections over IPv4 do not depend on that.
 	ipv6Err error
+	// cleanUpErr is why the last Complete could not delete outdated connections.
+	cleanUpErr error
 	// routing is what the last apply has relied on and added in the host's routes and routing rules; nil: nothing.
 	routing *hostRouting
 	// copiesErr is why the last apply could not copy the host's routing rules.

@@ -28,3 +28,26 @@ func (s *State) AdmitsMore(allowed *dispatchv1.ServicePorts) bool {
 		return onAllNodes || portspec.Closes(hostPorts, allowed.GetHostPorts())
 	})
 }
+
+// RemovedTCPPorts returns the TCP ports of all nodes that a service has in old, which can be nil, and not in s. It leaves out host
+// ports, because their connections end with their task.
+func (s *State) RemovedTCPPorts(old *State) (removed []uint16) {
+	if old == nil {
+		return nil
+	}
+	Compare(old.Services, s.Services, func(x id.ID, was, _ *Service) {
+		if was == nil || len(was.Ports) == 0 {
+			return
+		}
+		kept := map[NodePort]bool{}
+		for _, p := range s.Services.Get(x).Ports {
+			kept[p.NodePort] = true
+		}
+		for _, p := range was.Ports {
+			if p.Protocol == "tcp" && !kept[p.NodePort] {
+				removed = append(removed, p.Number)
+			}
+		}
+	})
+	return removed
+}
