@@ -41,4 +41,14 @@ func TestACommandExitsWith4WhileANodeHasNotClosedAPort(t *testing.T) {
 	if r := clitest.Run(t, s.swarm, "stack", "rm", "shop"); r.Code != 4 || !strings.Contains(r.Err, removed) {
 		t.Errorf("stack rm: exit %d, stderr %q; want 4 and %q", r.Code, r.Err, removed)
 	}
+	s.swarm.Services[0].Service.Id, s.swarm.Tasks = clitest.ID("former"), nil // the fake derives the id from the name
+	create := func(name string) clitest.Result {
+		return clitest.Run(t, s.swarm, "service", "create", "-q", "--update-monitor", "1ms", "--no-resolve-image", "--name", name, "--publish", "published=80,target=80,from=192.0.2.1", "db:1")
+	}
+	if r := create("shop_d"); r.Code != 0 {
+		t.Errorf("a service with another name: exit %d, stderr %q; want 0", r.Code, r.Err)
+	}
+	if r := create("shop_db"); r.Code != 4 || !strings.Contains(r.Err, removed) {
+		t.Errorf("a service with the same name and a limit: exit %d, stderr %q; want 4 and %q", r.Code, r.Err, removed)
+	}
 }

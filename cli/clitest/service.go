@@ -28,7 +28,7 @@ func (s *Swarm) CreateService(_ context.Context, q *controlv1.CreateServiceReque
 	}
 	if !s.seen[string(q.GetRequestId())] {
 		s.seen[string(q.GetRequestId())] = true
-		if _, err := s.service(q.GetSpec().GetName()); q.GetSpec().GetName() != "" && err == nil {
+		if v, err := s.service(q.GetSpec().GetName()); q.GetSpec().GetName() != "" && err == nil && !v.GetService().GetRemoving() {
 			return nil, rpc.Errorf(errdefs.ErrAlreadyExists, "service name %s is taken", q.GetSpec().GetName())
 		}
 		if err := errors.Join(s.connect(q.GetTemplate(), nil, q.GetNetworks()), s.resolveFiles(q.GetTemplate())); err != nil {

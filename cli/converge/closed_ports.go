@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/wait"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -23,9 +25,21 @@ var confirmPauses = wait.Backoff{First: 10 * time.Millisecond, Max: 250 * time.M
 // AwaitClosedPorts waits until every node has confirmed the ports that the services have removed or limited, also in an earlier command.
 // If a node does not, it returns an error with the exit code [iostreams.ExitPartial].
 func AwaitClosedPorts(ctx context.Context, api *conn.Conn, services *controlv1.Filter) error {
+	return awaitClosedPorts(ctx, api, func() ([]*controlv1.ServiceView, error) { return conn.ListServices(ctx, api, services) })
+}
+
+// AwaitClosedPortsOf is AwaitClosedPorts for the service with a name, and for removed services that had this name.
+func AwaitClosedPortsOf(ctx context.Context, api *conn.Conn, name string) error {
+	return awaitClosedPorts(ctx, api, func() ([]*controlv1.ServiceView, error) {
+		views, err := conn.ListServices(ctx, api, &controlv1.Filter{Names: []string{name}}) // the filter compares the beginning
+		return slices.DeleteFunc(views, func(v *controlv1.ServiceView) bool { return v.GetService().GetSpec().GetName() != name }), err
+	})
+}
+
+func awaitClosedPorts(ctx context.Context, api *conn.Conn, list func() ([]*controlv1.ServiceView, error)) error {
 	api.Waiting("the nodes to confirm that they have closed the ports")
 	for began, pause := time.Now(), confirmPauses.First; ; pause = confirmPauses.Next(pause) {
-		views, err := conn.ListServices(ctx, api, services)
+		views, err := list()
 		if err != nil && !conn.Retryable(err) {
 			return err
 		}
@@ -54,13 +68,17 @@ func openPortsError(views []*controlv1.ServiceView) error {
 			continue
 		}
 		slices.Sort(nodes)
-		service, result := v.GetService().GetSpec().GetName(), "is updated, but a removed or limited port"
-		if v.GetService().GetRemoving() {
-			result = "is removed, but its port"
+		svc := v.GetService()
+		service := svc.GetSpec().GetName()
+		result, remedy, hint := "is updated, but a removed or limited port", "a node closes the port when it has applied the change", "ctl explain "+service
+		switch {
+		case svc.GetRemoving(): // another service can have the name
+			result, hint = "is removed, but its port", "ctl explain "+formatter.ID(svc.GetId())
+		case rollout.Of(svc).AwaitsPromotion:
+			remedy = "a port with mode=host stays open until you promote the canaries"
 		}
-		err := fmt.Errorf("service %s %s can still be open on %s; a node closes the port when it has applied the change",
-			service, result, strings.Join(nodes, ", "))
-		errs = append(errs, &iostreams.Error{Code: iostreams.ExitPartial, Hint: "ctl explain " + service, Err: err})
+		err := fmt.Errorf("service %s %s can still be open on %s; %s", service, result, strings.Join(nodes, ", "), remedy)
+		errs = append(errs, &iostreams.Error{Code: iostreams.ExitPartial, Hint: hint, Err: err})
 	}
 	return errors.Join(errs...)
 }

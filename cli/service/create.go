@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/portspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -49,7 +51,11 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err := s.Println("%s", id); err != nil || c.Bool("detach") {
 				return err
 			}
-			return converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
+			err = converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
+			if err != nil || svc.GetName() == "" || !slices.ContainsFunc(portspec.All(svc, template), portspec.IsLimited) {
+				return err
+			}
+			return converge.AwaitClosedPortsOf(ctx, api, svc.GetName()) // a removed service with this name can have the port without the limit
 		}),
 	}
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -22,7 +23,10 @@ func rm(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			return converge.AwaitClosedPorts(ctx, api, &controlv1.Filter{Ids: []string{formatter.ID(resp.GetId())}})
+			if id := formatter.ID(resp.GetId()); strings.HasPrefix(id, ref) {
+				return converge.AwaitClosedPorts(ctx, api, &controlv1.Filter{Ids: []string{id}})
+			}
+			return converge.AwaitClosedPortsOf(ctx, api, ref)
 		},
 	}.Command(s)
 }

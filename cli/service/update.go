@@ -129,7 +129,7 @@ func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *control
 	if err := converge.Wait(ctx, c, api, idOf(v), ref, goal); err != nil {
 		return err
 	}
-	return converge.AwaitClosedPorts(ctx, api, &controlv1.Filter{Ids: []string{idOf(v)}})
+	return converge.AwaitClosedPortsOf(ctx, api, v.GetService().GetSpec().GetName())
 }
 
 // apply updates the current service. After a conflicting change it reads the service

@@ -153,6 +153,8 @@ func TestAChangeClosesAPortIfItCanRefuseAFormerClient(t *testing.T) {
 		"a first port":     {nil, port(80, 8080, "10.0.0.1"), false},
 		"one more port":    {port(80, 8080), slices.Concat(port(81, 8080), port(80, 8080)), false},
 		"one more client":  {port(80, 8080, "10.0.0.1"), port(80, 8080, "10.0.0.1", "10.0.0.2"), false},
+		"a wider range":    {port(80, 8080, "10.0.0.0/24", "10.1.0.1"), port(80, 8080, "10.0.0.0/8"), false},
+		"a narrower range": {port(80, 8080, "10.0.0.0/8"), port(80, 8080, "10.0.0.0/24"), true},
 		"a removed limit":  {port(80, 8080, "10.0.0.1"), port(80, 8080), false},
 		"a removed port":   {port(80, 8080), nil, true},
 		"another number":   {port(80, 8080), port(81, 8080), true},

@@ -48,9 +48,18 @@ func Closes(old, next []*modelv1.PublishedPort) bool {
 		case is.GetTarget() != was.GetTarget():
 			return true
 		case IsLimited(is) && IsLimited(was):
-			return slices.ContainsFunc(was.GetFrom(), func(clients string) bool { return !slices.Contains(is.GetFrom(), clients) })
+			return slices.ContainsFunc(was.GetFrom(), func(clients string) bool { return !includes(is.GetFrom(), clients) })
 		}
 		return IsLimited(is)
+	})
+}
+
+// includes reports whether one entry of a stored list "from" has all these clients.
+func includes(from []string, clients string) bool {
+	inner, _ := ParseClients(clients) // an invalid prefix is in no other one
+	return slices.Contains(from, clients) || slices.ContainsFunc(from, func(text string) bool {
+		outer, _ := ParseClients(text)
+		return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 	})
 }
 

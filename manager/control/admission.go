@@ -258,7 +258,7 @@ func (a *admission) store() error {
 func (a *admission) warn() error {
 	snap, name, target := a.tx.Snapshot, a.svc.GetSpec().GetName(), a.templateOf(a.svc.GetTarget())
 	a.warnings = slices.Concat(restartWarnings(a.spec.GetRestart()), a.warnings, disconnectWarnings(snap, a.old, a.networks.remove), a.canaryWarnings(),
-		a.hostnameWarnings())
+		a.hostnameWarnings(), a.hostNetworkPortWarnings())
 	if a.latestDefaults {
 		a.warnings = append(a.warnings, defaultsWarnings(a.tx, a.svc)...)
 	}

@@ -28,6 +28,15 @@ func (a *admission) awaitClosedPorts() error {
 	return nil
 }
 
+// hostNetworkPortWarnings says that a service in the network of the hosts does not close a port by removing it.
+func (a *admission) hostNetworkPortWarnings() []string {
+	target := a.templateOf(a.svc.GetTarget())
+	if len(a.running.GetNetworks())+len(target.GetNetworks()) > 0 || !portspec.Closes(a.running.GetHostPorts(), target.GetHostPorts()) {
+		return nil
+	}
+	return []string{"service " + a.name + " uses the network of the hosts, so a removed port stays open while its program listens there; close the port in the firewall of each host"}
+}
+
 // nodesBehindPorts returns the nodes that must confirm the removal of svc: those with a task to which a published port leads. At the
 // other nodes, the port leads nowhere once these tasks stop.
 func nodesBehindPorts(snap *store.Snapshot, svc *modelv1.Service) (nodes [][]byte) {

@@ -84,3 +84,22 @@ func TestOnlyTheNodesBehindAPortMustConfirmTheRemovalOfAService(t *testing.T) {
 		}
 	})
 }
+
+func TestARemovedPortInTheNetworkOfTheHostsGetsAWarning(t *testing.T) {
+	for network, want := range map[string]bool{"host": true, "isolated": false} {
+		t.Run(network, func(t *testing.T) {
+			inLimitWorld(t, func(w *world) {
+				req := publishingOnHosts("web", "80:80")
+				req.Networks = []*controlv1.NetworkRef{{Ref: network}}
+				w.Create(req)
+				warns := func(published ...string) bool {
+					warnings := w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = ports(published...) })
+					return strings.Contains(warnings, "a removed port stays open")
+				}
+				if added, removed := warns("80:80", "82:82"), warns("82:82"); added || removed != want {
+					w.Errorf("warning for an added port: %v, and for a removed one: %v; want false and %v", added, removed, want)
+				}
+			})
+		})
+	}
+}
