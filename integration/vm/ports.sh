@@ -39,7 +39,8 @@ check_ports() {
 	must 'a container that is not root reaches a service by name, a published port and another machine' \
 		"$(container_get web/passwd) && $(container_get "$first:8080/passwd") && $(container_get 10.99.0.1:5000/v2/)"
 	must 'the limited ports are closed to that container' "! $(container_get "$first:5432/passwd") && ! $(container_get "$first:9187/passwd")"
-	must 'an input rule bans a client' "nft 'table inet bans { chain input { type filter hook input priority -1; ip saddr 10.99.0.2 drop; ip6 saddr fd99::2 tcp dport 8080 drop; }; }'"
+	must 'an input rule bans a client' "nft 'add table inet bans; add chain inet bans input { type filter hook input priority -1; }
+		insert rule inet bans input ip saddr 10.99.0.2 drop; insert rule inet bans input ip6 saddr fd99::2 tcp dport 8080 drop'"
 	n=lan until_vm 'the open port is closed to that client' "$(closed 10.99.0.2 "$first:8080") && $(closed fd99::2 "$ipv6:8080")" 30
 	n=lan must 'it answers the others' "$(get 10.99.0.1 "$first:8080") && $(get fd99::1 "$ipv6:8080") && $(get 192.0.2.1 "$second:8080")"
 	must 'the ban ends, and the host keeps an input rule' "nft 'flush chain inet bans input; add rule inet bans input accept'"
