@@ -4,13 +4,14 @@ package networks
 
 import "github.com/skep-project/skep/integration/internal/lab"
 
-// closePortsWithoutManager removes a port just after w2 has lost its connection to the manager, while w2 still counts as Ready.
+// closePortsWithoutManager removes a port just after w2 has lost its connection to the manager, while w2 still counts as Ready. The task
+// runs on w2, because another node would refuse the connections that w2 forwards.
 func closePortsWithoutManager(s *swarm) {
 	answers := func(host, port string) bool {
 		_, err := s.outside().ask(s.port(host, port), "")
 		return err == nil
 	}
-	s.Must("m1", create+"till --network shop --publish 8083:8080 --constraint node.hostname==w1 "+server)
+	s.Must("m1", create+"till --network shop --publish 8083:8080 --constraint node.hostname==w2 "+server)
 	s.converges(5)
 	s.startClient(s.outside(), s.port("w2", "8083"), "").recovers(s)
 	if err := s.Lab.Partition(s.Ctx, s.Hosts["m1"], s.Hosts["w2"], lab.Both); err != nil {
