@@ -116,10 +116,20 @@ func TestStartFirstStopsFirstIfBothTasksWriteOneVolume(t *testing.T) {
 	service := svc(1, updating(), startsFirst)
 	for _, tt := range []handoverCase{
 		{name: "the task runs", svc: service, with: writes, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
+		{name: "they write different volumes", svc: service, with: func(s *Situation) { s.WritesSameVolume = func(id.ID) bool { return false } },
+			tasks: []Task{newTask(1, 1)}, want: "1: overlap r2"},
 		{name: "nodes hold no tasks", svc: service, with: func(s *Situation) { writes(s); s.Holds = false }, tasks: []Task{newTask(1, 1)}, want: "1: overlap r2"},
 		{name: "the task has ended", svc: service, with: writes, tasks: []Task{newTask(1, 1, hasFailed)}, want: "1: hold r2"},
 		{name: "another policy", svc: svc(1, updating(), noPreparation), with: writes, tasks: []Task{newTask(1, 1)}, want: "1: stop 1"},
 	} {
 		checkHandover(t, tt)
+	}
+}
+
+func TestASlotWithoutAnIncumbentHasNoWriterToWaitFor(t *testing.T) {
+	t.Parallel()
+	p := newPlanner(Situation{Service: svc(1, updating(), startsFirst), Holds: true, WritesSameVolume: func(id.ID) bool { return true }})
+	if got := p.successorRole(&plannedSlot{}); got != roleOverlapping {
+		t.Errorf("the successor has the role %v, want %v", got, roleOverlapping)
 	}
 }
