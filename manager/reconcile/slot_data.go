@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -68,7 +69,7 @@ func copiesOf(snap *store.Snapshot, tasks ...*store.Task) (cs Copies) {
 			if served {
 				c.served = t.CreatedIndex
 			}
-			if volumespec.IsPinned(m) || hadPin(snap, t, snap.VolumeByName(name)) {
+			if volumespec.IsPinned(m) || hadPin(snap, t, snap.VolumeByName(name)) || lostPinByRenaming(snap, t, name, m) {
 				c.pinned = t.CreatedIndex
 			}
 			cs.add(c)
@@ -87,6 +88,16 @@ func mayHaveUsed(t *store.Task) bool {
 // hadPin reports whether t got the pinned volume v, or a volume whose pin has ended since. v can be nil.
 func hadPin(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
 	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil || x == id.Of(v.GetId()) })
+}
+
+// lostPinByRenaming reports whether the mount m of t pins the volume with the name by default, and the data that t has got has another
+// name now. If no other volume has taken the name, the node of t does not have a copy.
+func lostPinByRenaming(snap *store.Snapshot, t *store.Task, name string, m *modelv1.Mount) bool {
+	if snap.VolumeByName(name) != nil || !volumespec.Pins(snap.Service(t.Service), m) {
+		return false
+	}
+	mounted := maps.Collect(namedVolumes(snap, t.Service, t.Revision, t.Slot, t.Node))
+	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return mounted[snap.Volume(x).GetName()] == nil })
 }
 
 // add merges c into cs. The order of the calls does not matter, and neither does a repeated call.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -179,5 +180,25 @@ func TestAfterARestoreAServiceStartsEmptyIfItsDataWasGivenUp(t *testing.T) {
 		tc.scale(1, 1)
 		f.settle(synctest.Wait)
 		tc.wantTasks(1, "with an empty volume", tc.tasks(1, running))
+	})
+}
+
+// After the backup, another copy has replaced the volume, and an operator has deleted that copy.
+func TestAfterARestoreATaskDoesNotStartEmptyWhereItsDefaultPinWasRenamed(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, func(svc *modelv1.Service, tpl *modelv1.TaskTemplate) {
+			svc.DefaultPins = map[string]bool{"db": true}
+			tpl.Container = &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data"}}}
+		})
+		f.settle(synctest.Wait)
+		task, data := tc.tasks(1, running)[0], id.Of(tc.store.Snapshot().VolumeByName("db").GetId())
+		home := int(task.Node[15])
+		tc.listVolumes(home, map[string]id.ID{"db": data})
+		tc.restore()
+		tc.listVolumes(1-home, nil)
+		tc.listVolumes(home, map[string]id.ID{"db-before": data})
+		tc.report(task, taskstate.Failed)
+		f.settleFor(time.Minute)
+		tc.wantPending(1, mayHaveJoinedLater)
 	})
 }
