@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -217,9 +218,14 @@ func (d *dataHistory) pin(p place) error {
 		if _, err := s.manager.control().UnpinVolume(ctx, &controlv1.UnpinVolumeRequest{RequestId: requestID(), Ref: p.name}); err != nil {
 			return err
 		}
-		if _, err := s.manager.control().CreateVolume(ctx, &controlv1.CreateVolumeRequest{
-			RequestId: requestID(), Name: p.name, Node: p.host.id.String(), Options: map[string]string{volumespec.PinOption: "true"},
-		}); err != nil {
+		req := &controlv1.CreateVolumeRequest{RequestId: requestID(), Name: p.name, Node: p.host.id.String(), Options: map[string]string{volumespec.PinOption: "true"}}
+		_, err := s.manager.control().CreateVolume(ctx, req)
+		if _, other, advised := strings.Cut(rpc.HintOf(err), "ctl volume unpin "); advised { // a restored swarm has pinned a copy with the same id
+			if _, err = s.manager.control().UnpinVolume(ctx, &controlv1.UnpinVolumeRequest{RequestId: requestID(), Ref: other}); err == nil {
+				_, err = s.manager.control().CreateVolume(ctx, req)
+			}
+		}
+		if err != nil {
 			d.c.t.Fatalf("pin %v: %v", p, err)
 		}
 		return nil

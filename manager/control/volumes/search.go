@@ -350,6 +350,9 @@ func pinToData(tx *store.Tx, found []*controlv1.VolumeView) (pinned []*modelv1.V
 		if tx.VolumeByName(data.GetName()) != nil { // another request was faster
 			continue
 		}
+		if err := checkNotLeftover(tx.Snapshot, data, view.GetNode()); err != nil {
+			return nil, err
+		}
 		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true, Origin: volumespec.ValidOrigin(data.GetOrigin())}
 		if len(v.GetId()) == 0 {
 			v.Id, v.Used = id.New().Bytes(), false

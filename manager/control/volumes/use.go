@@ -105,7 +105,7 @@ func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 		return r.refuse(name, "remove that service or its mount first; \"ctl volume ls\" names it", "a service mounts volume %s, and would get an empty volume in its place", source)
 	case pinned == nil || pinned.GetName() == name:
 	case pinned.GetName() != source || !bytes.Equal(pinned.GetNode(), r.node.GetId()):
-		return r.refuse(name, list, "volume %s on node %s is a leftover of data that is pinned as another volume", source, node)
+		return refuseLeftover(snap, source, r.node.GetId(), pinned)
 	case store.IsMoving(pinned, snap.Now()):
 		return refuseMoving(snap, pinned)
 	case pinned.GetRemoving(), store.AwaitsRename(pinned):

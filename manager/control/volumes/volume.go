@@ -121,6 +121,9 @@ func randomVolumeName() string {
 func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.Node, found *modelv1.NodeVolume) error {
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
+		if err := checkNotLeftover(tx.Snapshot, found, n.GetId()); err != nil {
+			return err
+		}
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
 		chosen.Origin = volumespec.ValidOrigin(cmp.Or(found.GetOrigin(), tx.Volume(x).GetOrigin()))
 		chosen.Confirmed = tx.UnpinnedAt(chosen.GetName()) != 0 || tx.VolumeByName(chosen.GetName()).GetConfirmed()
