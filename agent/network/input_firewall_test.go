@@ -531,6 +531,21 @@ func TestABanEndsOpenConnectionsToAPublishedPort(t *testing.T) {
 	})
 }
 
+func TestTheFirstInputRuleEndsAConnectionOfANeighborToTheRouter(t *testing.T) {
+	testenv.Need(t, "ip")
+	g := newGuardedHost(t, newWire(t))
+	shell(t, g.clients[0], "ip route add 169.254.77.0/24 via 10.99.0.11")
+	var c net.Conn
+	must(t, g.clients[0].Do(func() (err error) { c, err = net.DialTimeout("tcp", "169.254.77.2:8080", probeTimeout); return err }))
+	defer c.Close()
+	g.onBoth(t, nftFirewall("", ""))
+	g.expectOpen(t, allProbes()[:1], 0)
+	g.applied()
+	if got := verdictOn(c, 1); got != "dropped" {
+		t.Errorf("the connection is %s; want dropped", got)
+	}
+}
+
 // firewalld accepts translated flows before it looks at a ban.
 func TestABanStopsAClientWhoseDatagramsGetNoAnswer(t *testing.T) {
 	g := newFilteredHost(t)
