@@ -29,7 +29,7 @@ func TestServiceBalanceShowsAndMakesTheMoves(t *testing.T) {
 		"ping      ping.7    dev01     dev02     dev01 runs 9, dev02 4, of all services\n"
 	check(t, clitest.Run(t, s, "service", "balance", "--dry-run"), 0, table,
 		"ctl: not moved: db, web (its update is paused)\n", "ctl: not moved: logs (it is global)\n", "ctl: 2 of 31 tasks would restart, one at a time per service (start-first: ping)\n", "ctl: 1 move left")
-	if slices.ContainsFunc(s.Calls, func(c string) bool { return c == "WatchService" }) {
+	if slices.ContainsFunc(s.Calls, func(c string) bool { return c == "WatchServiceStatus" }) {
 		t.Errorf("calls %v: a dry run waits for nothing", s.Calls)
 	}
 	check(t, clitest.Run(t, s, "service", "balance", "--max", "2", "ping"), 0, table, "ctl: 2 of 31 tasks restart\n", "verify: Service converged\n")

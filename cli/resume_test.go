@@ -43,6 +43,7 @@ func TestAPausedUpdateSaysWhetherItsServiceIsDown(t *testing.T) {
 		svc := s.Services[0].Service
 		svc.Update = &modelv1.UpdateStatus{State: tt.paused, Message: "1 task failed"}
 		for _, v := range s.Tasks {
+			v.Task.Role = modelv1.TaskRole_TASK_ROLE_INCUMBENT
 			v.Task.Status.State, v.Task.Memory = tt.state, &modelv1.SlotMemory{FallbackRevision: tt.fallback}
 		}
 		r := clitest.Run(t, s, "service", "update", "-q", "ping")

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -108,7 +109,9 @@ func TestRotationShowsTheUpdateOfEachService(t *testing.T) {
 	check(t, run("secret inspect key -f {{.Number}}{{range.Services}}:{{.Name}}{{end}}"), 0, "2:web:db\n")
 	s.RotationFailure = "service db: update paused: task 7 failed"
 	check(t, run("secret rotate -q key "+old), 1, "", "secret key was not changed, and its services return to the former version: service db: update paused: task 7 failed", "ctl service ps SERVICE --no-trunc")
-	s.Services[1].Running = 0
+	for _, task := range s.Tasks {
+		task.Task.Status.State = taskstate.Failed
+	}
 	check(t, run("secret rotate -q key "+old), 1, "", "service web is down, none of its tasks runs; see: ctl explain web")
 	check(t, run("secret inspect --pretty key"), 0, "State:")
 	check(t, run("secret rotate -d key "+old), 0, "")

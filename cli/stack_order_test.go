@@ -263,29 +263,3 @@ func TestARepeatedDeploymentReportsTheResultOfTheUpdateInProgress(t *testing.T) 
 		}
 	}
 }
-
-func TestADeploymentFailsIfAServiceConvergesWithOtherSettings(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		change func(*modelv1.TaskTemplate)
-		want   string
-	}{
-		"image":           {func(t *modelv1.TaskTemplate) { t.Container.Image = "nginx:2" }, "has replaced the settings of the files"},
-		"config":          {func(t *modelv1.TaskTemplate) { t.Configs[0].File = clitest.ID("next") }, "other data of config shop_page"},
-		"supplied secret": {func(t *modelv1.TaskTemplate) { t.Secrets[0].File = clitest.ID("next") }, ""},
-		"forced restart":  {func(t *modelv1.TaskTemplate) { t.Force++ }, ""},
-	} {
-		s := newStackTest(t)
-		s.write("shop.yml", strings.Replace(shopFile, "{file: ./key}", "{external: true, x-skep: {supplied: true}}", 1))
-		changed := false
-		out, code := s.deployWatched(t.Context(), func(printed string) {
-			if strings.HasPrefix(printed, "shop_web:") && !changed {
-				changed = true
-				s.swarm.Edit(func(swarm *clitest.Swarm) { tt.change(swarm.Services[len(swarm.Services)-1].GetTemplate()) })
-			}
-		})
-		if (code == 0) != (tt.want == "") || !strings.Contains(out, tt.want) {
-			t.Errorf("%s: exit code %d, want the error %q:\n%s", name, code, tt.want, out)
-		}
-	}
-}

@@ -1,6 +1,7 @@
 package clitest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,16 +104,19 @@ func (s *Swarm) updateTasks(v *controlv1.ServiceView) {
 			have[t.Task.Slot] = true
 			continue
 		}
-		t.Task.Desired, t.Task.Status = taskstate.Shutdown, &modelv1.TaskStatus{State: taskstate.Shutdown, At: Ago(0)}
+		t.Task.Desired, t.Task.DesiredAt, t.Task.Status = taskstate.Shutdown, Ago(0), &modelv1.TaskStatus{State: taskstate.Shutdown, At: Ago(0)}
 	}
 	for slot := uint64(1); slot <= uint64(want); slot++ {
 		if have[slot] {
 			continue
 		}
 		s.index++
-		n := s.Nodes[int(slot-1)%len(s.Nodes)].Node
+		n, task := s.Nodes[int(slot-1)%len(s.Nodes)].Node, ID(fmt.Sprint(v.Service.Spec.Name, slot, v.Service.Target))
+		if slices.ContainsFunc(s.Tasks, func(t *controlv1.TaskView) bool { return string(t.Task.Id) == string(task) }) { // after a rollback
+			task = ID(fmt.Sprint("task", s.index))
+		}
 		s.Tasks = append(s.Tasks, &controlv1.TaskView{
-			Task: &modelv1.Task{Id: ID(fmt.Sprint(v.Service.Spec.Name, slot, v.Service.Target)), Service: v.Service.Id, Revision: v.Service.Target,
+			Task: &modelv1.Task{Id: task, Service: v.Service.Id, Revision: v.Service.Target,
 				Slot: slot, Node: n.Id, Desired: taskstate.Running, CreatedIndex: s.index, CreatedAt: Ago(time.Minute),
 				Status: &modelv1.TaskStatus{State: state, At: Ago(53 * time.Second)}},
 			ServiceName: v.Service.Spec.Name, NodeName: n.Description.Hostname, Image: v.Template.GetContainer().GetImage()})
@@ -259,6 +263,13 @@ func (s *Swarm) ListTasks(_ context.Context, q *controlv1.ListTasksRequest) (*co
 		s.NodeTaskLists++
 	}
 	return resp, s.recordCall("ListTasks")
+}
+
+// WatchServiceStatus implements the Control service as a manager with version 0.4, so that ctl computes the status itself.
+func (s *Swarm) WatchServiceStatus(*controlv1.WatchServiceStatusRequest, grpc.ServerStreamingServer[controlv1.WatchServiceStatusResponse]) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return cmp.Or(s.recordCall("WatchServiceStatus"), rpc.Errorf(errdefs.ErrNotImplemented, "unknown method"))
 }
 
 // WatchService implements the Control service. It sends the complete state, and sends it

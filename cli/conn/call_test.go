@@ -114,7 +114,7 @@ func TestErrorOfAllHostsIsReturned(t *testing.T) {
 func TestWatchContinuesAtNextHost(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{gone, noQuorum, notManager} {
-		a := failingSwarm("WatchService", err) // one swarm, through two of its managers
+		a := failingSwarm("WatchServiceStatus", err) // one swarm, through two of its managers
 		_, errs, code := run(t, []*clitest.Swarm{a, a}, "service", "create", "--update-monitor", "1ms", "--name", "web", "alpine")
 		if code != 0 || !strings.Contains(errs, "verify: Service converged") {
 			t.Errorf("after %v: exit %d:\n%s", err, code, errs)

@@ -178,10 +178,12 @@ func (c *Conn) reach(ctx context.Context, at int) (*hostConn, error) {
 	if !hasDaemon && h.Path == DefaultSocket {
 		return nil, errNoDaemon
 	}
-	if err := h.probeSocket(ctx); err != nil {
-		return nil, err
+	if c.streams.DialSocket == nil {
+		if err := h.probeSocket(ctx); err != nil {
+			return nil, err
+		}
 	}
-	cc, err := rpc.DialUnix(h.Path)
+	cc, err := rpc.DialUnix(h.Path, rpc.WithDialer(c.streams.DialSocket)...)
 	return &hostConn{at: at, cc: cc, contact: true}, err
 }
 

@@ -1,23 +1,20 @@
 // Package converge waits until services have converged, for the commands that change them.
 //
-// It owns the flags of these commands. Package progress decides whether a service has converged and
-// formats the progress.
+// It owns the flags of these commands. Package progress does the waiting, and formats the progress.
 package converge
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
-	"github.com/skep-project/skep/internal/phrase"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // Flags returns the flags of a command that waits for tasks.
@@ -30,45 +27,65 @@ func Flags() []cli.Flag {
 }
 
 // Wait waits until the service with the id (25 digits) has converged.
-func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, id, name string, goal progress.Goal) error {
-	s := api.Streams()
-	api.Background("ctl service ps " + name)
-	w := progress.Waiter{
-		Goal:       goal,
-		Warn:       s.Warnings,
-		OnProgress: func(missing string) { api.Waiting("service %s to converge: %s", name, missing) },
-		Open: func(ctx context.Context, broke error) (progress.Source, error) {
-			return conn.Watch(ctx, api, controlv1.ControlClient.WatchService, &controlv1.WatchServiceRequest{Ref: id, Parts: true, Pulls: true}, broke)
-		},
-	}
-	if !c.Bool("quiet") {
-		w.Screen = &progress.Screen{W: s.Err}
-		w.Screen.Width, _ = s.Terminal()
-	}
-	err := w.Wait(ctx)
-	if err == nil {
-		return limitError(name, goal)
-	}
-	if ctx.Err() != nil {
+func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, service, name string, goal progress.Goal) error {
+	x, err := id.Parse(service)
+	if err != nil {
 		return err
 	}
-	if errors.As(err, new(*progress.ImageError)) {
-		return iostreams.WithHint(err, "ctl service update --image IMAGE "+name)
-	}
-	return withHint(err, err, name)
+	g := NewGroup(c, api, "service "+name)
+	g.BySlot = true
+	g.Add(progress.Member{ID: string(x.Bytes()), Name: name, Goal: goal})
+	return g.Finish(ctx, "ctl service ps "+name)
 }
 
-// limitError returns an error if a service does not admit the clients that its update has asked for.
-func limitError(service string, goal progress.Goal) error {
-	if goal.LimitFaults == "" {
-		return nil
+// AndThen returns the errors of a wait and of the next one. A service that has failed or has left nodes out does not prevent the next
+// wait, so that the command names each fault. A timeout or a lost manager does.
+func AndThen(ctx context.Context, err error, next func() error) error {
+	switch {
+	case err == nil:
+		return next()
+	case ctx.Err() != nil, !errors.As(err, new(*iostreams.Error)), iostreams.Code(err) == iostreams.ExitUnreachable:
+		return err
 	}
-	err := fmt.Errorf("service %s is updated, but %s", service, phrase.LimitDoesNotWork.With(goal.LimitFaults))
-	return &iostreams.Error{Code: iostreams.ExitPartial, Hint: "ctl explain " + service, Err: err}
+	return join(err, next())
+}
+
+// join is errors.Join, except that a failure decides the exit code. ExitPartial would say that the rest is done.
+func join(errs ...error) error {
+	errs = flatten(errs)
+	if slices.ContainsFunc(errs, func(err error) bool { return iostreams.Code(err) != iostreams.ExitPartial }) {
+		for i, err := range errs {
+			if iostreams.Code(err) == iostreams.ExitPartial {
+				errs[i] = &iostreams.Error{Code: iostreams.ExitError, Err: err}
+			}
+		}
+	}
+	if len(errs) == 1 {
+		return errs[0]
+	}
+	return errors.Join(errs...)
+}
+
+// flatten returns the errors that are not nil, and the parts of joined ones.
+func flatten(errs []error) (all []error) {
+	for _, err := range errs {
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			all = append(all, flatten(joined.Unwrap())...)
+		} else if err != nil {
+			all = append(all, err)
+		}
+	}
+	return all
 }
 
 // withHint adds the next command to err, which says that the service name will not converge because of cause.
 func withHint(err, cause error, name string) error {
+	if errors.As(cause, new(*iostreams.Error)) { // it has its own
+		return err
+	}
+	if errors.As(cause, new(*progress.ImageError)) {
+		return iostreams.WithHint(err, "ctl service update --image IMAGE "+name)
+	}
 	if down, ok := errors.AsType[*progress.DownError](cause); ok && down.CanRollBack {
 		return iostreams.WithHint(err, `"ctl service rollback `+name+`" returns to the former revision`)
 	}
@@ -84,113 +101,54 @@ func withHint(err, cause error, name string) error {
 func WaitAll(ctx context.Context, c *cli.Context, api *conn.Conn, what, show string, services []progress.Member) error {
 	g := NewGroup(c, api, what)
 	g.Add(services...)
-	return g.Wait(ctx, show)
+	return g.Finish(ctx, show)
 }
 
 // A Group waits for several services, also while the caller still changes others.
 type Group struct {
-	api      *conn.Conn
-	progress progress.Group
-	services []progress.Member
+	progress.Waiter
+	api *conn.Conn
 }
 
 // NewGroup returns a group without services. what describes them.
 func NewGroup(c *cli.Context, api *conn.Conn, what string) *Group {
 	g := &Group{api: api}
-	g.progress = progress.Group{
-		OnProgress: func(missing string) { api.Waiting("%s to converge: %s", what, missing) },
-		Read:       g.read,
-		Pause:      api.Pause,
+	g.OnProgress = func(missing string) { api.Waiting("%s to converge: %s", what, missing) }
+	g.Open = func(ctx context.Context, services [][]byte, broke error) (progress.Source, error) {
+		watch, err := conn.WatchStatus(ctx, api, services, broke)
+		if err != nil {
+			return nil, err
+		}
+		return watch, nil
 	}
 	if !c.Bool("quiet") {
-		g.progress.Screen = &progress.Screen{W: api.Streams().Err}
-		g.progress.Screen.Width, _ = api.Streams().Terminal()
+		g.Screen = &progress.Screen{W: api.Streams().Err}
+		g.Screen.Width, _ = api.Streams().Terminal()
 	}
 	return g
 }
 
-func (g *Group) read(ctx context.Context) (map[string]*controlv1.WatchServiceResponse, error) {
-	states, err := readServices(ctx, g.api, g.services)
-	switch {
-	case err == nil:
-		return states, nil
-	case ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case conn.Retryable(err), errdefs.IsNotFound(err), errdefs.IsDeadlineExceeded(err): // an election, or a service was removed between the calls
-		return nil, nil
-	}
-	return nil, err
-}
-
-// Add adds services to wait for.
-func (g *Group) Add(services ...progress.Member) {
-	g.services = append(g.services, services...)
-	g.progress.Add(services...)
-}
-
-// Result reports whether the service with the name has converged, or will not without a change.
-func (g *Group) Result(name string) (converged, failed bool) { return g.progress.Result(name) }
-
-// HasCanaries reports whether the update of the service with the name needs a promotion.
-func (g *Group) HasCanaries(name string) bool { return g.progress.HasCanaries(name) }
-
-// WaitUntil shows the progress until enough returns true. Its caller has more to do, so a timeout does not say that the
-// operation continues in the background.
-func (g *Group) WaitUntil(ctx context.Context, enough func() bool) error {
-	return g.progress.WaitUntil(ctx, enough)
-}
-
-// Wait does what WaitAll does, for the services of the group.
-func (g *Group) Wait(ctx context.Context, show string) error {
+// Finish does what WaitAll does, for the services of the group. Unlike after WaitUntil, a timeout says that the operation continues
+// in the background.
+func (g *Group) Finish(ctx context.Context, show string) error {
 	g.api.Background(show)
-	failed, err := g.progress.Wait(ctx, nil)
+	outcomes, err := g.Wait(ctx)
 	if err != nil {
 		return err
 	}
-	g.api.Streams().Warnings(g.progress.Warnings())
 	var errs []error
-	for _, f := range failed {
-		errs = append(errs, withHint(fmt.Errorf("service %s: %w", f.Name, f.Err), f.Err, f.Name))
-	}
-	if len(errs) > 0 { // a limit that does not work would hide their exit code
-		return errors.Join(errs...)
-	}
-	for _, m := range g.services {
-		if converged, _ := g.Result(m.Name); converged {
-			errs = append(errs, limitError(m.Name, m.Goal))
+	for _, o := range outcomes {
+		switch {
+		case o.Fault != nil && g.BySlot:
+			errs = append(errs, withHint(o.Fault, o.Fault, o.Name))
+		case o.Fault != nil:
+			errs = append(errs, withHint(fmt.Errorf("service %s: %w", o.Name, o.Fault), o.Fault, o.Name))
+		case o.Partial != nil:
+			errs = append(errs, o.Partial)
+		}
+		if o.Warning != "" {
+			g.api.Streams().Warn(o.Warning)
 		}
 	}
-	return errors.Join(errs...)
-}
-
-// readServices returns the present state of the services that exist.
-func readServices(ctx context.Context, api *conn.Conn, services []progress.Member) (map[string]*controlv1.WatchServiceResponse, error) {
-	wanted := &controlv1.Filter{}
-	for _, m := range services {
-		wanted.Ids = append(wanted.Ids, formatter.ID([]byte(m.ID)))
-	}
-	found, err := conn.ListServices(ctx, api, wanted)
-	if err != nil {
-		return nil, err
-	}
-	states, filter := make(map[string]*controlv1.WatchServiceResponse), &controlv1.Filter{}
-	for _, v := range found {
-		if svc := v.GetService(); !svc.GetRemoving() {
-			states[string(svc.GetId())] = &controlv1.WatchServiceResponse{Service: v, Complete: true}
-			filter.Services = append(filter.Services, formatter.ID(svc.GetId()))
-		}
-	}
-	if len(states) == 0 {
-		return states, nil
-	}
-	tasks, now, err := conn.ListTasks(ctx, api, filter, true)
-	for _, state := range states {
-		state.Now = now
-	}
-	for _, t := range tasks {
-		if state := states[string(t.GetTask().GetService())]; state != nil {
-			state.Tasks = append(state.Tasks, t)
-		}
-	}
-	return states, err
+	return join(errs...)
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -73,23 +72,19 @@ func TaskTable(services []*controlv1.ServiceView) Table {
 	return JobTasks
 }
 
-// ServiceDown follows the name of a service without a running task in messages.
-const ServiceDown = "is down, none of its tasks runs"
+// Outage returns how a service is down, to follow its name in messages.
+func Outage(s *controlv1.ServiceStatus) string {
+	if s.GetWithdrawn() > 0 {
+		return "is down, none of its tasks passes its health check"
+	}
+	return "is down, none of its tasks runs"
+}
 
-// ServiceWithdrawn takes the place of ServiceDown if the tasks of the service can be withdrawn, so that they may still run.
-const ServiceWithdrawn = "is down, none of its tasks passes its health check"
-
-// Outages returns a warning for each service that should have a running task and has none. It leaves out jobs.
+// Outages returns a warning for each service that is down. The views must have a status.
 func Outages(services []*controlv1.ServiceView) (warnings []string) {
 	for _, v := range services {
-		spec, wanted := v.GetService().GetSpec(), v.GetDesired() > 0 && !v.GetService().GetRemoving()
-		if wanted && v.GetRunning() == 0 && !servicemode.IsJob(spec) {
-			service := spec.GetName()
-			problem := ServiceDown
-			if containerspec.Withdraws(v.GetTemplate().GetContainer().GetHealth()) {
-				problem = ServiceWithdrawn
-			}
-			warnings = append(warnings, "service "+service+" "+problem+"; see: ctl explain "+service)
+		if service := v.GetService().GetSpec().GetName(); v.GetStatus().GetDown() {
+			warnings = append(warnings, "service "+service+" "+Outage(v.GetStatus())+"; see: ctl explain "+service)
 		}
 	}
 	return warnings

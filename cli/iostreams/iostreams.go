@@ -11,6 +11,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"time"
 
@@ -48,6 +49,8 @@ type Streams struct {
 	Now func() time.Time
 	// Poll is the pause between two polls. Zero means 250 ms.
 	Poll time.Duration
+	// DialSocket connects to the socket of a daemon. Nil means a net.Dialer.
+	DialSocket func(ctx context.Context, path string) (net.Conn, error)
 }
 
 // A Console is a terminal that a remote program can use.

@@ -54,8 +54,8 @@ func TestAStepHasTimeForTheDeadlineAndTheSuccessors(t *testing.T) {
 func TestARemovalEndsWithTheServicesThatAreDown(t *testing.T) {
 	inWorld(t, "m1 w1", func(w *world) {
 		w.addService("web", "w1")
-		w.addService("db", "w1").Running = 0
-		w.addService("other", "m1").Running = 0
+		w.addService("db", "w1").Status.Down = true
+		w.addService("other", "m1").Status.Down = true
 		wantError(t, w.remove(w.ctx, []string{"w1"}, false), "the node still has")
 		const want = "warning: service db is down, none of its tasks runs; see: ctl explain db"
 		if got := w.err.String(); !strings.Contains(got, want) || strings.Count(got, "is down") != 1 {

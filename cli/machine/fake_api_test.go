@@ -259,7 +259,7 @@ func (w *world) GetService(_ context.Context, q *controlv1.GetServiceRequest, _ 
 
 // addService adds a service that has its two tasks, one of them on a host.
 func (w *world) addService(name, host string) *controlv1.ServiceView {
-	s := &controlv1.ServiceView{Service: &modelv1.Service{Id: []byte(name), Spec: &modelv1.ServiceSpec{Name: name}}, Running: 2, Desired: 2}
+	s := &controlv1.ServiceView{Service: &modelv1.Service{Id: []byte(name), Spec: &modelv1.ServiceSpec{Name: name}}, Running: 2, Desired: 2, Status: &controlv1.ServiceStatus{}}
 	w.services = append(w.services, s)
 	w.tasks = append(w.tasks, &controlv1.TaskView{Task: &modelv1.Task{
 		Service: []byte(name), Node: w.hosts[host].node.GetNode().GetId(), Status: &modelv1.TaskStatus{State: modelv1.TaskState_TASK_STATE_RUNNING},

@@ -193,6 +193,20 @@ func (j *job) services(ctx context.Context) (services []*controlv1.ServiceView, 
 	return services, err
 }
 
+// servicesWithStatus is services, with the status that a manager with version 0.4 does not serve.
+func (j *job) servicesWithStatus(ctx context.Context) ([]*controlv1.ServiceView, error) {
+	services, err := j.services(ctx)
+	if err != nil || len(services) == 0 || services[0].GetStatus() != nil {
+		return services, err
+	}
+	var tasks []*controlv1.TaskView
+	last, err := conn.Pages(func(page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
+		return j.api.ListTasks(ctx, &controlv1.ListTasksRequest{Page: page})
+	}, func(a *controlv1.ListTasksResponse) { tasks = append(tasks, a.GetTasks()...) })
+	conn.SetStatus(services, tasks, nil, last.GetNow())
+	return services, err
+}
+
 func (j *job) workload(ctx context.Context, n *node) (workload, error) {
 	tasks, err := j.tasksOf(ctx, n, modelv1.TaskState_TASK_STATE_RUNNING)
 	if err != nil {

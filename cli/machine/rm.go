@@ -288,7 +288,7 @@ func (j *job) outages(ctx context.Context, w workload) []string {
 	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), outagesTimeout)
 	defer stop()
-	services, err := j.services(ctx)
+	services, err := j.servicesWithStatus(ctx)
 	if err != nil {
 		return []string{fmt.Sprintf("cannot tell whether the services of the node run elsewhere: %v; see: ctl service ls", err)}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/internal/slot"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -31,29 +31,29 @@ func (d *drain) noteService(v *controlv1.TaskView) {
 	}
 }
 
-// readServices returns the noted services that still want tasks, and their tasks.
-func (d *drain) readServices(ctx context.Context) ([]*controlv1.ServiceView, []*controlv1.TaskView, error) {
+// readTasks returns the tasks of the noted services that still want tasks.
+func (d *drain) readTasks(ctx context.Context) ([]*controlv1.TaskView, error) {
 	if len(d.services) == 0 {
-		return nil, nil, nil
+		return nil, nil
 	}
 	services, err := conn.ListServices(ctx, d.api, &controlv1.Filter{Ids: slices.Sorted(maps.Keys(d.services))})
 	services = slices.DeleteFunc(services, func(v *controlv1.ServiceView) bool { return v.GetDesired() == 0 || v.GetService().GetRemoving() })
 	if err != nil || len(services) == 0 {
-		return nil, nil, err
+		return nil, err
 	}
 	filter := &controlv1.Filter{}
 	for _, v := range services {
 		filter.Services = append(filter.Services, formatter.ID(v.GetService().GetId()))
 	}
 	tasks, _, err := conn.ListTasks(ctx, d.api, filter, false)
-	return services, tasks, err
+	return tasks, err
 }
 
 // newFailures returns a warning for each service whose first successor has failed, while the operator can still end the drain.
 func (d *drain) newFailures(ctx context.Context) (warnings []string) {
 	ctx, stop := context.WithTimeout(ctx, servicesTimeout)
 	defer stop()
-	_, tasks, _ := d.readServices(ctx) // the next call tries again
+	tasks, _ := d.readTasks(ctx) // the next call tries again
 	for _, v := range tasks {
 		t, service := v.GetTask(), formatter.ID(v.GetTask().GetService())
 		state, ofDrain := t.GetStatus().GetState(), formatter.IsSuccessor(t) && t.GetCreatedIndex() > d.node.GetMeta().GetVersion()
@@ -88,33 +88,20 @@ func (d *drain) warnOfOutages(ctx context.Context) {
 
 // outages returns a warning for each service without a running task. starting is true if one of them may soon have one.
 func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, err error) {
-	services, tasks, err := d.readServices(ctx)
+	if len(d.services) == 0 {
+		return nil, false, nil
+	}
+	services, err := conn.ListServicesWithStatus(ctx, d.api, &controlv1.Filter{Ids: slices.Sorted(maps.Keys(d.services))})
 	if err != nil {
 		return nil, false, err
 	}
-	furthest, withdrawn := map[string]taskstate.State{}, map[string]bool{}
-	for _, v := range tasks {
-		if t := slot.FromList(v); t.Wanted() && !t.Ended() && v.GetUnknownSince() == 0 {
-			service := string(v.GetTask().GetService())
-			if taskstate.Withdrawn(t.Observed, t.Readiness) {
-				withdrawn[service] = true
-			} else {
-				furthest[service] = max(furthest[service], t.Observed)
-			}
-		}
-	}
 	for _, v := range services {
-		state, problem := furthest[string(v.GetService().GetId())], formatter.ServiceDown
-		if state == taskstate.Running {
+		problem := formatter.Outage(v.GetStatus())
+		if !v.GetStatus().GetDown() {
 			continue
 		}
-		switch {
-		case state > taskstate.Pending:
+		if v.GetStatus().GetState() == servicestatus.Progressing {
 			problem, starting = "has no running task yet, one is starting", true
-		case withdrawn[string(v.GetService().GetId())]:
-			problem = formatter.ServiceWithdrawn
-		case state != taskstate.Pending: // without a task, the next can follow at once
-			starting = true
 		}
 		service := v.GetService().GetSpec().GetName()
 		warnings = append(warnings, fmt.Sprintf("service %s %s; see: ctl explain %[1]s", service, problem))

@@ -1,7 +1,6 @@
 package progress_test
 
 import (
-	"context"
 	"strings"
 	"testing"
 
@@ -27,21 +26,13 @@ func TestAnUpdateWaitsOnlyForItsCanariesAndAScaleForAllSlots(t *testing.T) {
 	}
 }
 
-func TestAGroupCallsCanariesByTheirName(t *testing.T) {
+func TestTheProgressCallsCanariesByTheirName(t *testing.T) {
 	t.Parallel()
 	v := service(3, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
 	v.Service.Canaries = 1
-	var got string
-	g := progress.Group{
-		Read: func(context.Context) (map[string]*controlv1.WatchServiceResponse, error) {
-			return map[string]*controlv1.WatchServiceResponse{"1": {Service: v, Complete: true}}, nil
-		},
-		Pause:      func(context.Context) error { return context.Canceled },
-		OnProgress: func(text string) { got = text },
-	}
-	_, err := g.Wait(t.Context(), []progress.Member{{ID: "1", Name: "web", Goal: progress.Goal{Update: true}}})
+	got := reportOf(progress.Goal{Update: true}, v).Missing()
 	if want := "0 of 1 canaries run"; !strings.Contains(got, want) {
-		t.Errorf("got %q, %v; want %q", got, err, want)
+		t.Errorf("got %q; want %q", got, want)
 	}
 }
 

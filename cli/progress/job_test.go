@@ -15,7 +15,7 @@ import (
 func job(state modelv1.JobRunState, message string) *controlv1.ServiceView {
 	v := service(0, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED)
 	v.Desired, v.Service.Spec.Mode = 2, &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 3, MaxConcurrent: 2}}
-	v.Service.Job = &modelv1.JobStatus{Runs: []*modelv1.JobRun{{Number: 1}, {Number: 2, State: state, Message: message}}}
+	v.Service.Job = &modelv1.JobStatus{Runs: []*modelv1.JobRun{{Number: 1}, {Number: 2, Revision: 2, State: state, Message: message}}}
 	return v
 }
 
@@ -39,7 +39,7 @@ func TestProgressOfAJob(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		goal      progress.Goal
-		m         *controlv1.WatchServiceResponse
+		m         *controlv1.WatchServiceStatusResponse
 		frame     string
 		converged bool
 		fault     string
@@ -51,8 +51,8 @@ func TestProgressOfAJob(t *testing.T) {
 		{name: "an ended run continues after it was scaled", m: completeMessage(job(completed, ""), done(2, 1)),
 			frame: "job progress: 1 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: complete  , 2/3: new       , 3/3: new       "},
 		{name: "failed", m: completeMessage(job(failed, "1 of 3 tasks failed"), jobTask(2, 1, taskstate.Failed, "exit 7")),
-			fault: "run 2 of the job did not complete: task 1/3: exit 7", frame: "job progress: 0 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: exit 7, 2/3: new       , 3/3: new       "},
-		{name: "only the registry has kept an attempt", m: completeMessage(limited, away), fault: "task 1/3 starts when its registry answers: y",
+			fault: "run 2 of the job did not complete: task ping.1: exit 7", frame: "job progress: 0 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: exit 7, 2/3: new       , 3/3: new       "},
+		{name: "only the registry has kept an attempt", m: completeMessage(limited, away), fault: "task ping.1 starts when its registry answers: y",
 			frame: "job progress: 0 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: y, 2/3: new       , 3/3: new       "},
 		{name: "another task runs without the registry", m: completeMessage(limited, away, jobTask(2, 2, taskstate.Running, "")),
 			frame: "job progress: 0 out of 3 complete, active tasks: 1 out of 2 tasks, 1/3: y, 2/3: running   , 3/3: new       "},
@@ -61,9 +61,7 @@ func TestProgressOfAJob(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			v := progress.NewView(tt.goal)
-			v.Apply(tt.m)
-			r := v.Report()
+			r := report(tt.goal, tt.m)
 			var frame []string
 			for _, l := range r.Frame() {
 				frame = append(frame, l.Text)

@@ -14,9 +14,8 @@ func TestABlockedUpdateNamesItsWaitAndDoesNotConverge(t *testing.T) {
 	const why = "--min-available 1 does not allow another stop: 1 of 1 tasks are available"
 	svc := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
 	svc.Service.Update.Blocked = why
-	v := progress.NewView(progress.Goal{Update: true})
-	v.Apply(completeMessage(svc, task(1, 1, taskstate.Running, taskstate.Running, "")))
-	if r := v.Report(); r.Converged || !strings.Contains(r.Missing(), why) || r.Frame()[1].Text != "waiting: "+why {
+	r := report(progress.Goal{Update: true}, completeMessage(svc, task(1, 1, taskstate.Running, taskstate.Running, "")))
+	if r.Converged || !strings.Contains(r.Missing(), why) || r.Frame()[1].Text != "waiting: "+why {
 		t.Errorf("converged: %t, missing %q, frame %v; want a wait for the minimum", r.Converged, r.Missing(), r.Frame())
 	}
 }

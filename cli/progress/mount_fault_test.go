@@ -18,9 +18,8 @@ func TestAFaultOfTheMountsFailsOnlyTheCommandThatMadeThem(t *testing.T) {
 	}{{1, 5, true}, {5, 5, true}, {6, 5, false}, {0, 5, false}, {1, 0, false}} {
 		s := service(1, 1, 1, 0)
 		s.MountFault = &controlv1.MountFault{Message: "both paths", Version: tt.version}
-		v := progress.NewView(progress.Goal{MountsFrom: tt.from})
-		v.Apply(completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
-		if got := v.Report().Fault; strings.Contains(fmt.Sprint(got), "both paths") != tt.fails {
+		r := report(progress.Goal{MountsFrom: tt.from}, completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
+		if got := r.Fault; strings.Contains(fmt.Sprint(got), "both paths") != tt.fails {
 			t.Errorf("%+v: fault %v", tt, got)
 		}
 	}

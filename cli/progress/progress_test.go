@@ -11,9 +11,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,10 +34,19 @@ func service(n, current, target uint64, state modelv1.UpdateState) *controlv1.Se
 	}}
 }
 
+// task returns a task on node 1 whose id depends on its slot, revision and state.
 func task(slot, revision uint64, desired, state modelv1.TaskState, problem string) *controlv1.TaskView {
-	return &controlv1.TaskView{Task: &modelv1.Task{
-		Id: fmt.Appendf(nil, "%d-%d-%d", slot, revision, state), Slot: slot, Revision: revision, Desired: desired,
-		CreatedIndex: revision*100 + slot, Status: &modelv1.TaskStatus{State: state, Error: problem}}}
+	t := &modelv1.Task{
+		Id: id.ID{byte(slot), byte(revision), byte(state / 32), 1}.Bytes(), Slot: slot, Revision: revision, Desired: desired, Node: id.ID{1}.Bytes(),
+		CreatedIndex: revision*100 + slot, Status: &modelv1.TaskStatus{State: state, Error: problem, At: 11}, CreatedAt: 10, DesiredAt: 10,
+	}
+	if desired > taskstate.Running {
+		t.CreatedAt, t.Status.At, t.DesiredAt, t.CreatedIndex = 0, 1, 2, t.GetCreatedIndex()-50
+	}
+	if state == taskstate.Pending {
+		t.Node, t.Reason, t.Status.Error = nil, problem, ""
+	}
+	return &controlv1.TaskView{Task: t}
 }
 
 func older(t *controlv1.TaskView) *controlv1.TaskView {
@@ -42,8 +54,19 @@ func older(t *controlv1.TaskView) *controlv1.TaskView {
 	return t
 }
 
-func completeMessage(v *controlv1.ServiceView, tasks ...*controlv1.TaskView) *controlv1.WatchServiceResponse {
-	return &controlv1.WatchServiceResponse{Service: v, Tasks: tasks, Complete: true}
+// completeMessage returns the state of the service "1" an hour after its tasks began.
+func completeMessage(v *controlv1.ServiceView, tasks ...*controlv1.TaskView) *controlv1.WatchServiceStatusResponse {
+	v = proto.CloneOf(v)
+	v.Status = servicestatus.FromViews(v, tasks, func(id.ID) *modelv1.Node { return nil }, int64(time.Hour))
+	return &controlv1.WatchServiceStatusResponse{Id: []byte("1"), Service: v, Tasks: tasks}
+}
+
+func reportOf(goal progress.Goal, of *controlv1.ServiceView, tasks ...*controlv1.TaskView) *progress.Report {
+	return report(goal, completeMessage(of, tasks...))
+}
+
+func report(goal progress.Goal, m *controlv1.WatchServiceStatusResponse) *progress.Report {
+	return new(progress.NewReport(goal, m, goal.Version))
 }
 
 func TestAPausedUpdateNamesTheTaskAndItsError(t *testing.T) {
@@ -52,10 +75,9 @@ func TestAPausedUpdateNamesTheTaskAndItsError(t *testing.T) {
 	failed.Task.Id = bytes.Repeat([]byte{7}, 16)
 	paused := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED)
 	paused.Service.Update.Message = "update paused: task " + formatter.ID(failed.Task.Id) + " was rejected"
-	v := progress.NewView(progress.Goal{Update: true})
-	v.Apply(completeMessage(paused, failed))
+	r := report(progress.Goal{Update: true}, completeMessage(paused, failed))
 	const want = "service update paused: task ping.1 was rejected: no such image redis:8; service ping is down, none of its tasks runs"
-	if err := v.Report().Fault; err == nil || err.Error() != want {
+	if err := r.Fault; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
@@ -78,10 +100,8 @@ func TestAMistypedImageEndsTheWait(t *testing.T) {
 		{"the registry is away", nil, []*controlv1.TaskView{task(1, 1, end, rejected, away), task(2, 1, end, rejected, away)}, false},
 		{"it was pushed since", []*controlv1.TaskView{task(1, 1, end, rejected, missing), task(2, 1, end, rejected, missing)}, nil, false},
 	} {
-		v := progress.NewView(progress.Goal{})
-		v.Apply(completeMessage(of, tt.before...))
-		v.Apply(&controlv1.WatchServiceResponse{Service: of, Tasks: tt.after})
-		if err := v.Report().Fault; errors.As(err, new(*progress.ImageError)) != tt.ends || err != nil && err.Error() != missing {
+		seen := completeMessage(of, tt.before...).GetService().GetStatus().GetLastFailure().GetCreatedIndex()
+		if err := progress.NewReport(progress.Goal{}, completeMessage(of, append(tt.before, tt.after...)...), seen).Fault; errors.As(err, new(*progress.ImageError)) != tt.ends || err != nil && err.Error() != missing {
 			t.Errorf("%s: %v, want an end: %v", tt.name, err, tt.ends)
 		}
 	}
@@ -104,7 +124,7 @@ func TestReport(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		goal  progress.Goal
-		m     *controlv1.WatchServiceResponse
+		m     *controlv1.WatchServiceStatusResponse
 		frame []string
 		done  bool
 		fault string
@@ -112,7 +132,7 @@ func TestReport(t *testing.T) {
 		{name: "slots without a task are new", m: completeMessage(service(2, 1, 1, none), task(1, 1, run, taskstate.Preparing, "")),
 			frame: []string{"overall progress: 0 out of 2 tasks", "1/2: preparing ", "2/2: new       "}},
 		{name: "a slot between two tasks keeps its line", m: completeMessage(service(3, 1, 1, none), task(1, 1, run, run, ""), task(2, 1, end, end, ""), task(3, 1, run, run, "")),
-			frame: []string{"overall progress: 2 out of 3 tasks", "1/3: running   ", "2/3: new       ", "3/3: running   "}},
+			frame: []string{"overall progress: 2 out of 3 tasks", "1/3: running   ", "2/3: shutdown  ", "3/3: running   "}},
 		{name: "all run", m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, "")), done: true,
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
 		{name: "an error replaces the bar", m: completeMessage(service(1, 1, 1, none), task(1, 1, run, taskstate.Rejected, "no such\nimage")),
@@ -140,8 +160,7 @@ func TestReport(t *testing.T) {
 			m:     completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 2, end, taskstate.Failed, "x"), task(1, 2, run, taskstate.Starting, "")),
 			fault: "tasks of the paused update fail: because", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: starting  "}},
 		{name: "a failure before the change does not count", goal: progress.Goal{Version: 300},
-			m:     completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 2, end, taskstate.Failed, "x"), task(1, 2, run, taskstate.Starting, "")),
-			frame: []string{"overall progress: waiting for new tasks"}},
+			m: completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 2, end, taskstate.Failed, "x"), task(1, 2, run, taskstate.Starting, ""))},
 		{name: "rolling back", goal: progress.Goal{Update: true},
 			m:     completeMessage(service(1, 2, 1, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED), task(1, 2, run, run, "")),
 			frame: []string{"overall progress: rolling back update: 0 out of 1 tasks", "1/1: running   "}},
@@ -152,13 +171,13 @@ func TestReport(t *testing.T) {
 			m:     completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED), task(1, 1, run, run, "")),
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
 		{name: "a response from before the change is ignored", goal: progress.Goal{Version: 8},
-			m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, "")), frame: []string{"overall progress: waiting for new tasks"}},
+			m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, ""))},
 		{name: "a failure without a restart ends the wait", m: completeMessage(policy(never, 0), task(1, 1, run, taskstate.Failed, "exit 4")),
-			fault: "task 1/1 has ended and the restart policy does not restart it: exit 4", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: exit 4"}},
+			fault: "task ping.1 has ended and the restart policy does not restart it: exit 4", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: exit 4"}},
 		{name: "no restart attempt is left", m: completeMessage(policy(always, 1), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
-			fault: "task 1/1 has ended and the restart policy does not restart it: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
+			fault: "task ping.1 has ended and the restart policy does not restart it: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "only the registry has kept an attempt", m: completeMessage(policy(always, 1), withoutRegistry(task(1, 1, run, taskstate.Rejected, "y"))),
-			fault: "task 1/1 starts when its registry answers: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
+			fault: "task ping.1 starts when its registry answers: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "a restart attempt is left", m: completeMessage(policy(always, 2), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "a completed task without a restart converges", m: completeMessage(policy(onFailure, 0), task(1, 1, run, taskstate.Complete, "")), done: true,
@@ -174,9 +193,7 @@ func TestReport(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			v := progress.NewView(tt.goal)
-			v.Apply(tt.m)
-			r := v.Report()
+			r := report(tt.goal, tt.m)
 			var frame []string
 			for _, l := range r.Frame() {
 				frame = append(frame, l.Text)
@@ -198,38 +215,13 @@ func TestTheProgressOfAPullIsShownOnTerminals(t *testing.T) {
 	t.Parallel()
 	pulling := task(1, 1, taskstate.Running, taskstate.Preparing, "")
 	pulling.Pull = &modelv1.PullProgress{Received: 52_000_000, Total: 120_000_000}
-	v := progress.NewView(progress.Goal{})
-	v.Apply(completeMessage(service(1, 1, 1, 0), pulling))
-	r := v.Report()
+	r := report(progress.Goal{}, completeMessage(service(1, 1, 1, 0), pulling))
 	want := progress.Line{Text: "1/1: preparing 43 % of 120 MB", Plain: "1/1: preparing"}
 	if got := r.Frame()[1]; got != want {
 		t.Errorf("line %+v, want %+v", got, want)
 	}
 	if got := r.Missing(); got != "0 of 1 tasks run; 1/1: preparing 43 % of 120 MB" {
 		t.Errorf("missing: %q, want it to contain the progress", got)
-	}
-}
-
-// TestPartialMessagesApplyWithTheLastPart tests a complete list and changes.
-func TestPartialMessagesApplyWithTheLastPart(t *testing.T) {
-	t.Parallel()
-	run := taskstate.Running
-	one, two, three := task(1, 1, run, run, ""), task(2, 1, run, run, ""), task(3, 1, run, run, "")
-	v := progress.NewView(progress.Goal{})
-	for i, tt := range []struct {
-		m    *controlv1.WatchServiceResponse
-		done uint64
-	}{
-		{completeMessage(service(3, 1, 1, 0), one), 1},
-		{&controlv1.WatchServiceResponse{Tasks: []*controlv1.TaskView{two}, Part: true}, 1},
-		{&controlv1.WatchServiceResponse{Tasks: []*controlv1.TaskView{three}}, 3},
-		{&controlv1.WatchServiceResponse{Tasks: []*controlv1.TaskView{two}, Part: true}, 3},
-		{completeMessage(service(3, 1, 1, 0), three), 2},
-	} {
-		v.Apply(tt.m)
-		if got := v.Report().Done; got != tt.done {
-			t.Errorf("after message %d %d tasks run, want %d", i+1, got, tt.done)
-		}
 	}
 }
 
@@ -261,16 +253,18 @@ func TestPlainOutputPrintsOnlyChanges(t *testing.T) {
 
 // attempt returns the state of a service with one replica whose tasks failed with the given errors, and whose next task has
 // the given state, or none.
-func attempt(state modelv1.TaskState, failed ...string) *controlv1.WatchServiceResponse {
+func attempt(state modelv1.TaskState, failed ...string) *controlv1.WatchServiceStatusResponse {
 	var tasks []*controlv1.TaskView
 	for i, problem := range failed {
 		t := task(1, 1, taskstate.Shutdown, taskstate.Failed, problem)
-		t.Task.Id, t.Task.CreatedIndex = []byte{byte(i)}, uint64(i)
+		t.Task.Id, t.Task.CreatedIndex = id.ID{9, byte(i)}.Bytes(), uint64(i+1)
+		t.Task.CreatedAt, t.Task.Status.At, t.Task.DesiredAt = int64(10*i), int64(10*i+1), int64(10*i+2)
 		tasks = append(tasks, t)
 	}
 	if state != 0 {
 		next := task(1, 1, taskstate.Running, state, "")
-		next.Task.Id, next.Task.CreatedIndex = []byte{byte(len(failed))}, uint64(len(failed))
+		next.Task.Id, next.Task.CreatedIndex = id.ID{9, byte(len(failed))}.Bytes(), uint64(len(failed)+1)
+		next.Task.CreatedAt, next.Task.Status.At = int64(10*len(failed)), int64(10*len(failed)+1)
 		tasks = append(tasks, next)
 	}
 	return completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), tasks...)
@@ -307,11 +301,11 @@ func TestATimeoutNamesTheReasonWhileTheNextAttemptRuns(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), 4*time.Second)
 		defer stop()
 		waiting := ""
-		w := progress.Waiter{OnProgress: func(text string) { waiting = text }, Open: func(ctx context.Context, _ error) (progress.Source, error) {
+		w := progress.Waiter{BySlot: true, OnProgress: func(text string) { waiting = text }, Open: func(ctx context.Context, _ [][]byte, _ error) (progress.Source, error) {
 			return &fakeSource{ctx, []step{{m: attempt(taskstate.Running)}, {after: time.Second, m: attempt(0, "exit 1")}, {after: time.Second, m: attempt(taskstate.Running, "exit 1")}}}, nil
 		}}
 		const want = "1 of 1 tasks run; last failure: exit 1"
-		if err := w.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) || waiting != want {
+		if err := waitFor(ctx, &w, progress.Goal{}); !errors.Is(err, context.DeadlineExceeded) || waiting != want {
 			t.Errorf("error %v while waiting for %q, want %q", err, waiting, want)
 		}
 	})
@@ -319,11 +313,9 @@ func TestATimeoutNamesTheReasonWhileTheNextAttemptRuns(t *testing.T) {
 
 func TestManySlotsShareTheReasonOfTheLastFailure(t *testing.T) {
 	t.Parallel()
-	m := attempt(0, "exit 1", "exit 2")
-	m.Service.Service.Spec.GetReplicated().Replicas = 21
-	v := progress.NewView(progress.Goal{})
-	v.Apply(m)
-	if frame := v.Report().Frame(); len(frame) != 2 || frame[1].Text != "last failure: exit 2" {
+	m := completeMessage(service(21, 1, 1, 0), attempt(0, "exit 1", "exit 2").GetTasks()...)
+	r := report(progress.Goal{}, m)
+	if frame := r.Frame(); len(frame) != 2 || frame[1].Text != "last failure: exit 2" {
 		t.Errorf("frame %v, want the reason of the last failure", frame)
 	}
 }
@@ -334,9 +326,8 @@ func TestTheWaitForAnUpdateEndsIfOnlyTheRegistryHasKeptAnAttempt(t *testing.T) {
 	updating.Service.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: 1}
 	old, next := task(1, 1, taskstate.Running, taskstate.Running, ""), withoutRegistry(task(1, 2, taskstate.Ready, taskstate.Rejected, "y"))
 	old.Task.Role, next.Task.Role = modelv1.TaskRole_TASK_ROLE_INCUMBENT, modelv1.TaskRole_TASK_ROLE_HELD
-	v := progress.NewView(progress.Goal{Update: true})
-	v.Apply(completeMessage(updating, old, next))
-	if got, want := fmt.Sprint(v.Report().Fault), "task 1/1 starts when its registry answers: y"; got != want {
+	r := report(progress.Goal{Update: true}, completeMessage(updating, old, next))
+	if got, want := fmt.Sprint(r.Fault), "task ping.1 starts when its registry answers: y"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -353,9 +344,8 @@ func TestAPreparingTaskShowsTheWholeFaultOfItsVolume(t *testing.T) {
 	const fault = "volume data cannot be attached to dev02: ControllerPublishVolume: Internal: the disk is locked; next: ctl service logs disks"
 	waiting := task(1, 1, taskstate.Running, taskstate.Preparing, "")
 	waiting.Task.ClusterVolumes, waiting.Task.Reason = [][]byte{{1}}, fault
-	v := progress.NewView(progress.Goal{})
-	v.Apply(completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), waiting))
-	for _, got := range []string{v.Report().Missing(), v.Report().Frame()[1].Text} {
+	r := report(progress.Goal{}, completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), waiting))
+	for _, got := range []string{r.Missing(), r.Frame()[1].Text} {
 		if !strings.HasSuffix(got, ": "+fault) {
 			t.Errorf("got %q, want it to end with %q", got, fault)
 		}

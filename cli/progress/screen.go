@@ -1,10 +1,10 @@
-// Package progress shows the progress of a service and waits until it converges.
+// Package progress shows the progress of services and waits until they converge.
 //
-// It decides from the client's view whether a service has converged, and formats lines
-// and progress bars. On a terminal it redraws them in place; elsewhere it prints each
-// change once. It only reads: stopping to watch does not affect the service.
+// It compares the status of a service with the goal of a command, and formats lines and progress bars. On a terminal it redraws
+// them in place; elsewhere it prints each change once. Package servicestatus judges the tasks. It only reads: stopping to watch
+// does not affect the service.
 //
-// Invariant: View is pure: the same messages give the same report.
+// Invariant: NewReport is pure: the same message gives the same report.
 package progress
 
 import (

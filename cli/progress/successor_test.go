@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -13,14 +14,8 @@ import (
 // held returns a held successor of revision 2 in slot 1, on dev01.
 func held(state taskstate.State, problem string) *controlv1.TaskView {
 	t := task(1, 2, taskstate.Ready, state, problem)
-	t.Task.Role, t.Task.Node, t.NodeName = modelv1.TaskRole_TASK_ROLE_HELD, []byte("node"), "dev01"
+	t.Task.Role, t.Task.Node, t.NodeName = modelv1.TaskRole_TASK_ROLE_HELD, id.ID{1}.Bytes(), "dev01"
 	return t
-}
-
-func reportOf(goal progress.Goal, of *controlv1.ServiceView, tasks ...*controlv1.TaskView) progress.Report {
-	v := progress.NewView(goal)
-	v.Apply(completeMessage(of, tasks...))
-	return v.Report()
 }
 
 func TestTheProgressCountsTheTaskThatServesBesideItsSuccessor(t *testing.T) {
@@ -82,7 +77,7 @@ func TestAnUpdateThatHasLeftANodeOutEndsTheWaitAndNamesIt(t *testing.T) {
 	of := service(0, 2, 2, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
 	of.Service.Spec.Mode, of.Desired = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, 2
 	updated, old := task(0, 2, taskstate.Running, taskstate.Running, ""), task(0, 1, taskstate.Running, taskstate.Running, "")
-	updated.NodeName, old.NodeName = "dev01", "dev02"
+	updated.NodeName, old.NodeName, old.Task.Node = "dev01", "dev02", id.ID{2}.Bytes()
 	r := reportOf(progress.Goal{Update: true}, of, updated, old)
 	if got, want := r.Frame()[2].Text, "dev02: not updated until the node accepts a new task"; got != want || !r.Converged {
 		t.Errorf("got %q, converged %v; want %q and convergence", got, r.Converged, want)

@@ -1,74 +1,123 @@
 package progress
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
-
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
-
-// defaultMonitor is how long new tasks are monitored if the service does not set it.
-const defaultMonitor = 5 * time.Second
 
 // deadlineMargin is how much earlier than the client a daemon with the same deadline may end a
 // watch. Such an end counts as the timeout, not as a broken watch.
 const deadlineMargin = 100 * time.Millisecond
 
-// ErrRemoved reports that the service was removed during the wait.
-var ErrRemoved = errors.New("the service was removed during the wait")
-
 // A Source returns the messages of one watch.
 type Source interface {
-	Recv() (*controlv1.WatchServiceResponse, error)
+	Recv() (*controlv1.WatchServiceStatusResponse, error)
 }
 
-// A Waiter waits until a service converges.
+// A Waiter waits until services have converged, and their tasks have stayed up for the monitoring time.
 type Waiter struct {
 	// Screen shows the progress. Nil shows nothing.
 	Screen *Screen
-	// Open starts a watch. Wait calls it again with the error when a watch fails or
+	// BySlot shows a line for each slot of the only service. Otherwise each service has one line.
+	BySlot bool
+	// Open starts a watch of the services with the ids. The waiter calls it again with the error when a watch fails or
 	// cannot be opened. Open returns the same error to give up.
-	Open func(ctx context.Context, broke error) (Source, error)
-	// Goal is the state to wait for.
-	Goal Goal
-	// OnProgress is called with a description of the progress, for the error of a timeout.
+	Open func(ctx context.Context, services [][]byte, broke error) (Source, error)
+	// OnProgress is called with what each unfinished service waits for, for the error of a timeout. It may be nil.
 	OnProgress func(string)
-	// Warn receives what is wrong with a service although it has converged. It may be nil.
-	Warn func([]string)
+
+	members []*member
+	byName  map[string]*member
+}
+
+// Add adds services. Those that an earlier wait has monitored keep their progress.
+func (w *Waiter) Add(members ...Member) {
+	if w.byName == nil {
+		w.byName = make(map[string]*member)
+	}
+	for _, m := range members {
+		added := &member{Member: m}
+		w.members, w.byName[m.Name] = append(w.members, added), added
+	}
+}
+
+// Result reports whether the service with the name has converged, also if it has left nodes out, or will not without a change.
+// Both are false for a service that was not added.
+func (w *Waiter) Result(name string) (converged, failed bool) {
+	m := w.byName[name]
+	return m != nil && m.isStable, m != nil && m.err != nil
+}
+
+// HasCanaries reports whether the update of the service with the name needs a promotion.
+func (w *Waiter) HasCanaries(name string) bool {
+	m := w.byName[name]
+	return m != nil && rollout.Of(m.report.service).Canaries > 0
+}
+
+// An Outcome is the end of the wait for one service.
+type Outcome struct {
+	Name string
+	// Fault is why the service will not converge without a change. Otherwise Partial can say where it has not reached its goal.
+	Fault, Partial error
+	// Warning is what the operator should know about a service that has converged. It can be empty.
+	Warning string
+}
+
+// Wait returns after each service has converged, or will not without a change.
+func (w *Waiter) Wait(ctx context.Context) (outcomes []Outcome, err error) {
+	if err := w.WaitUntil(ctx, func() bool { return !slices.ContainsFunc(w.members, (*member).isOpen) }); err != nil {
+		return nil, err
+	}
+	for _, m := range w.members {
+		o := Outcome{Name: m.Name, Fault: m.err}
+		if m.isStable {
+			o.Partial, o.Warning = m.partial, m.report.warning()
+		}
+		outcomes = append(outcomes, o)
+	}
+	return outcomes, nil
 }
 
 // A watchResult is a message of the watch, or the error that ended it.
 type watchResult struct {
-	message *controlv1.WatchServiceResponse
+	message *controlv1.WatchServiceStatusResponse
 	err     error
 }
 
-// Wait returns nil after the service has converged and its tasks have stayed up for the
-// monitoring time.
-func (w *Waiter) Wait(ctx context.Context) error {
+// WaitUntil shows the progress until enough returns true. It asks only while it knows the present state of all services.
+func (w *Waiter) WaitUntil(ctx context.Context, enough func() bool) error {
+	var services [][]byte
+	for _, m := range w.members {
+		services, m.isCurrent = append(services, []byte(m.ID)), false
+	}
 	inner, stop := context.WithCancel(ctx)
-	words, ended := make(chan watchResult), make(chan error, 1)
+	results, ended := make(chan watchResult), make(chan error, 1)
 	var wg sync.WaitGroup
-	wg.Go(func() { ended <- w.receive(inner, words) })
-	err := w.follow(ctx, words, ended)
+	if len(services) > 0 {
+		wg.Go(func() { ended <- w.receive(inner, services, results) })
+	}
+	err := w.follow(ctx, results, ended, enough)
 	stop()
 	wg.Wait()
 	return err
 }
 
 // receive forwards messages and errors of the watches, until ctx ends or Open gives up.
-func (w *Waiter) receive(ctx context.Context, to chan<- watchResult) error {
+func (w *Waiter) receive(ctx context.Context, services [][]byte, to chan<- watchResult) error {
 	var broke error
 	for {
-		src, err := w.Open(ctx, broke)
+		src, err := w.Open(ctx, services, broke)
 		for err == nil {
-			var m *controlv1.WatchServiceResponse
+			var m *controlv1.WatchServiceStatusResponse
 			if m, err = src.Recv(); err != nil {
 				break
 			}
@@ -90,158 +139,111 @@ func (w *Waiter) receive(ctx context.Context, to chan<- watchResult) error {
 	}
 }
 
-func send(ctx context.Context, to chan<- watchResult, w watchResult) bool {
+func send(ctx context.Context, to chan<- watchResult, r watchResult) bool {
 	select {
-	case to <- w:
+	case to <- r:
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// follow updates the progress after each message and each second. While no watch is open,
-// it does not report success, because its state is old. The next watch must first show
-// the same tasks.
-func (w *Waiter) follow(ctx context.Context, words <-chan watchResult, ended <-chan error) error {
-	v := NewView(w.Goal)
-	s := stability{}
-	var broke error
-	for {
-		r := v.Report()
-		w.reportProgress(r.Missing()+s.lastFailure(r), broke)
-		if r.Fault != nil {
-			w.finish(r.frame(v))
-			return r.Fault
+// follow updates the progress after each message, and each second while it monitors a service.
+func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <-chan error, enough func() bool) error {
+	var frame []Line
+	defer func() {
+		if w.Screen != nil {
+			w.Screen.Finish(frame)
 		}
-		left, stable := s.update(r, v.monitor(), time.Now())
-		if stable && broke == nil {
-			w.finish(append(r.frame(v), r.successLine()...))
-			if w.Warn != nil {
-				w.Warn(v.warnings())
+	}()
+	for broke := error(nil); ; {
+		now := time.Now()
+		isComplete := !slices.ContainsFunc(w.members, func(m *member) bool { return !m.isCurrent })
+		if isComplete || broke != nil { // otherwise the first messages of a watch are still arriving
+			for _, m := range w.members {
+				m.settle(now)
 			}
+			frame = w.frame(now, broke)
+		}
+		if w.reportProgress(broke); isComplete && enough() {
 			return nil
 		}
-		w.draw(append(r.frame(v), s.line(left, v.monitor(), broke)...))
+		if w.Screen != nil && len(frame) > 0 {
+			w.Screen.Draw(frame)
+		}
 		select {
-		case word := <-words:
-			broke = word.err
-			if word.message.GetRemoved() {
-				w.finish(r.frame(v))
-				return ErrRemoved
+		case r := <-results:
+			broke = r.err
+			for _, m := range w.members {
+				if broke != nil {
+					m.isCurrent = false
+				} else if m.ID == string(r.message.GetId()) {
+					m.apply(r.message, time.Now())
+				}
 			}
-			v.Apply(word.message)
-		case <-s.nextUpdate(left, broke):
+		case <-w.nextUpdate(now, isComplete):
 		case err := <-ended:
-			w.finish(r.frame(v))
-			if v.service != nil && errdefs.IsNotFound(err) {
-				return ErrRemoved // removed while no watch was open
-			}
 			return err
 		case <-ctx.Done():
-			w.finish(r.frame(v))
 			return context.Cause(ctx)
 		}
 	}
 }
 
-func (r Report) frame(v *View) []Line {
-	if v.service == nil {
+// nextUpdate returns a channel that fires when a line changes or the monitoring of a service is over. It can be nil.
+func (w *Waiter) nextUpdate(now time.Time, isComplete bool) <-chan time.Time {
+	var next time.Duration
+	for _, m := range w.members {
+		if left := m.stableAt.Sub(now); isComplete && m.isOpen() && !m.stableAt.IsZero() {
+			if pause := min(left, left%time.Second+time.Millisecond); next == 0 || pause < next {
+				next = pause
+			}
+		}
+	}
+	if next == 0 {
 		return nil
 	}
-	return r.Frame()
+	return time.After(next)
 }
 
-func (w *Waiter) reportProgress(text string, broke error) {
+func (w *Waiter) reportProgress(broke error) {
 	if w.OnProgress == nil {
 		return
 	}
+	var waiting []string
+	for _, m := range w.members {
+		if w.BySlot {
+			waiting = append(waiting, m.missing(m.report.Missing()))
+		} else if !m.isStable && len(waiting) < maxSlotLines {
+			waiting = append(waiting, m.Name+": "+m.missing(m.summary(true)))
+		}
+	}
+	text := strings.Join(waiting, ", ")
 	if broke != nil {
 		text += "; no manager has responded since: " + broke.Error()
 	}
 	w.OnProgress(text)
 }
 
-func (w *Waiter) draw(frame []Line) {
-	if w.Screen != nil && len(frame) > 0 {
-		w.Screen.Draw(frame)
+// frame returns the lines of the progress. Of many services, it shows only unfinished ones.
+func (w *Waiter) frame(now time.Time, broke error) []Line {
+	if w.BySlot {
+		return w.members[0].frame(now, broke != nil)
 	}
-}
-
-// finish draws the last frame and keeps it on the terminal.
-func (w *Waiter) finish(frame []Line) {
-	if w.Screen != nil {
-		w.Screen.Finish(frame)
+	converged, width, failing := 0, 0, false
+	for _, m := range w.members {
+		if m.isStable {
+			converged++
+		}
+		width, failing = max(width, formatter.Width(m.Name)), failing || m.report.failure() != ""
 	}
-}
-
-// monitor returns how long the service monitors a new task.
-func (v *View) monitor() time.Duration {
-	spec := v.service.GetService().GetSpec()
-	c := spec.GetUpdate()
-	if v.goal.Rollback {
-		c = spec.GetRollback()
+	lines := []Line{{Text: fmt.Sprintf("overall progress: %d out of %d services", converged, len(w.members)), Failing: failing}}
+	for _, m := range w.members {
+		if len(w.members) > maxSlotLines && (m.isStable || len(lines) > maxSlotLines) {
+			continue
+		}
+		name := m.Name + ": " + strings.Repeat(" ", width-formatter.Width(m.Name))
+		lines = append(lines, Line{Text: name + m.summary(true), Plain: name + m.summary(false)})
 	}
-	if c == nil {
-		return defaultMonitor
-	}
-	return time.Duration(c.GetMonitor())
-}
-
-// stability checks that a service stays converged for the monitoring time.
-type stability struct {
-	since  time.Time // zero while not converged
-	tasks  string    // tasks monitored since then
-	failed bool      // tasks were up and then failed
-	reason string    // error of the last task that failed
-}
-
-// lastFailure returns the end of a description of r: the reason for which tasks fail, if all of them run at the moment.
-func (s *stability) lastFailure(r Report) string {
-	if !r.Converged || s.reason == "" {
-		return ""
-	}
-	return "; last failure: " + s.reason
-}
-
-// update returns the remaining time and whether the service is stable.
-func (s *stability) update(r Report, monitor time.Duration, now time.Time) (left time.Duration, stable bool) {
-	s.reason = cmp.Or(r.failure, s.reason)
-	if !r.Converged || s.tasks != r.tasks { // other tasks can have replaced some that failed between two messages
-		// A new global service has no task until the leader has counted its nodes.
-		s.failed = s.failed || !s.since.IsZero() && s.tasks != ""
-		s.since = time.Time{}
-	}
-	if !r.Converged {
-		return 0, false
-	}
-	if s.since.IsZero() {
-		s.since, s.tasks = now, r.tasks
-	}
-	left = monitor - now.Sub(s.since)
-	return left, left <= 0 || r.Monitored
-}
-
-// line returns the line about the check for stability.
-func (s *stability) line(left, monitor time.Duration, broke error) []Line {
-	waiting := func(d time.Duration) string {
-		seconds := int((d + time.Second - 1) / time.Second)
-		return fmt.Sprintf("verify: Waiting %d seconds to verify that tasks are stable...", seconds)
-	}
-	switch {
-	case broke != nil:
-		return []Line{{Text: "verify: Waiting for a manager to answer..."}}
-	case !s.since.IsZero():
-		return []Line{{Text: waiting(left), Plain: waiting(monitor)}}
-	case s.failed:
-		return []Line{{Text: "verify: Detected task failure"}}
-	}
-	return nil
-}
-
-// nextUpdate returns a channel that fires when the line changes or the time is over.
-func (s *stability) nextUpdate(left time.Duration, broke error) <-chan time.Time {
-	if s.since.IsZero() || broke != nil {
-		return nil
-	}
-	return time.After(max(time.Millisecond, min(left, left%time.Second+time.Millisecond)))
+	return lines
 }

@@ -23,13 +23,15 @@ type fakeSource struct {
 	steps []step
 }
 
+var removed = &controlv1.WatchServiceStatusResponse{Id: []byte("1")}
+
 type step struct {
 	after time.Duration
-	m     *controlv1.WatchServiceResponse
+	m     *controlv1.WatchServiceStatusResponse
 	err   error
 }
 
-func (s *fakeSource) Recv() (*controlv1.WatchServiceResponse, error) {
+func (s *fakeSource) Recv() (*controlv1.WatchServiceStatusResponse, error) {
 	if len(s.steps) == 0 {
 		<-s.ctx.Done()
 		return nil, s.ctx.Err()
@@ -44,6 +46,16 @@ func (s *fakeSource) Recv() (*controlv1.WatchServiceResponse, error) {
 	}
 }
 
+// waitFor waits for the service "1", and returns its fault.
+func waitFor(ctx context.Context, w *progress.Waiter, goal progress.Goal) error {
+	w.Add(progress.Member{ID: "1", Name: "ping", Goal: goal})
+	outcomes, err := w.Wait(ctx)
+	if err != nil {
+		return err
+	}
+	return outcomes[0].Fault
+}
+
 // wait runs a Waiter over steps and returns its output and duration.
 func wait(t *testing.T, limit time.Duration, goal progress.Goal, steps ...step) (printed string, took time.Duration, err error) {
 	t.Helper()
@@ -53,9 +65,12 @@ func wait(t *testing.T, limit time.Duration, goal progress.Goal, steps ...step) 
 		defer stop()
 		src := &fakeSource{steps: steps}
 		begin := time.Now()
-		w := progress.Waiter{Screen: &progress.Screen{W: &b}, Goal: goal,
-			Open: func(ctx context.Context, _ error) (progress.Source, error) { src.ctx = ctx; return src, nil }}
-		err = w.Wait(ctx)
+		w := progress.Waiter{Screen: &progress.Screen{W: &b}, BySlot: true,
+			Open: func(ctx context.Context, _ [][]byte, _ error) (progress.Source, error) {
+				src.ctx = ctx
+				return src, nil
+			}}
+		err = waitFor(ctx, &w, goal)
 		printed, took = b.String(), time.Since(begin)
 	})
 	return printed, took, err
@@ -79,16 +94,6 @@ func TestFailureRestartsMonitoring(t *testing.T) {
 	printed, took, err := wait(t, time.Hour, progress.Goal{}, step{m: up}, step{after: 2 * time.Second, m: down}, step{after: time.Second, m: up})
 	if err != nil || took != 3*time.Second+monitor || !strings.Contains(printed, "verify: Detected task failure\n") {
 		t.Errorf("waited %v, %v, printed:\n%s", took, err, printed)
-	}
-}
-
-func TestTheFirstTasksOfAServiceAreNoFailure(t *testing.T) {
-	none := modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED
-	up := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
-	printed, _, err := wait(t, time.Hour, progress.Goal{}, step{m: completeMessage(service(0, 1, 1, none))},
-		step{after: time.Second, m: completeMessage(service(1, 1, 1, none))}, step{after: time.Second, m: up})
-	if err != nil || strings.Contains(printed, "failure") || !strings.Contains(printed, "1/1: running") {
-		t.Errorf("%v, printed:\n%s", err, printed)
 	}
 }
 
@@ -122,7 +127,7 @@ func TestWaitTimesOut(t *testing.T) {
 }
 
 func TestWaitFailsForRemovedService(t *testing.T) {
-	_, _, err := wait(t, time.Minute, progress.Goal{}, step{m: &controlv1.WatchServiceResponse{Removed: true}})
+	_, _, err := wait(t, time.Minute, progress.Goal{}, step{m: removed})
 	if !errors.Is(err, progress.ErrRemoved) {
 		t.Errorf("error %v, want %v", err, progress.ErrRemoved)
 	}
@@ -137,7 +142,7 @@ func waitWithOutage(t *testing.T, parts ...any) (printed string, took time.Durat
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		begin := time.Now()
-		w := progress.Waiter{Screen: &progress.Screen{W: &b}, Open: func(ctx context.Context, broke error) (progress.Source, error) {
+		w := progress.Waiter{Screen: &progress.Screen{W: &b}, BySlot: true, Open: func(ctx context.Context, _ [][]byte, broke error) (progress.Source, error) {
 			if errors.Is(broke, errdefs.ErrNotFound) || len(parts) == 0 {
 				return nil, broke
 			}
@@ -148,7 +153,7 @@ func waitWithOutage(t *testing.T, parts ...any) (printed string, took time.Durat
 			}
 			return &fakeSource{ctx: ctx, steps: part.([]step)}, nil
 		}}
-		err = w.Wait(ctx)
+		err = waitFor(ctx, &w, progress.Goal{})
 		printed, took = b.String(), time.Since(begin)
 	})
 	return printed, took, err
@@ -157,8 +162,7 @@ func waitWithOutage(t *testing.T, parts ...any) (printed string, took time.Durat
 func TestWaitSurvivesManagerFailure(t *testing.T) {
 	none := modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED
 	up := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
-	next := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
-	next.Tasks[0].Task.Id = []byte("another")
+	next := attempt(taskstate.Running, "exit 1", "exit 1")
 	gone := errors.New("the manager went away")
 	for _, tt := range []struct {
 		name  string
@@ -176,8 +180,8 @@ func TestWaitSurvivesManagerFailure(t *testing.T) {
 		{name: "a watch that fails to open is retried", took: monitor,
 			parts: []any{gone, errors.New("still not there"), []step{{m: up}}}},
 		{name: "the service was removed during the outage", took: 2 * time.Second, err: progress.ErrRemoved,
-			parts: []any{[]step{{m: up}, {after: 2 * time.Second, err: gone}}, []step{{err: errdefs.ErrNotFound}}}},
-		{name: "the service does not exist", err: errdefs.ErrNotFound, parts: []any{[]step{{err: errdefs.ErrNotFound}}}},
+			parts: []any{[]step{{m: up}, {after: 2 * time.Second, err: gone}}, []step{{m: removed}}}},
+		{name: "the watch is refused", err: errdefs.ErrNotFound, parts: []any{[]step{{err: errdefs.ErrNotFound}}}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			printed, took, err := waitWithOutage(t, tt.parts...)
@@ -201,9 +205,8 @@ func TestAFailedMoveIsAFaultOnlyOfTheCommandThatBeganIt(t *testing.T) {
 	for _, moves := range []bool{true, false} {
 		s := service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
 		s.Service.Update.Message = "0 of 1 tasks moved: task x failed"
-		v := progress.NewView(progress.Goal{Update: true, Moves: moves, Version: 7})
-		v.Apply(completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
-		if err := v.Report().Fault; (err != nil) != moves {
+		r := report(progress.Goal{Update: true, Moves: moves, Version: 7}, completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
+		if err := r.Fault; (err != nil) != moves {
 			t.Errorf("the goal has moves: %t; fault %v", moves, err)
 		}
 	}

@@ -102,11 +102,34 @@ func (n noun) reportVersion(ctx context.Context, c *cli.Context, api *conn.Conn,
 		api.Streams().Info("%s %s has this data already, nothing was changed", n.name, name)
 	}
 	api.Streams().Warnings(filespec.OlderVersionWarnings(v.file, v.users))
-	if err := api.Streams().Println("%s", version); err != nil || !isNext || c.Bool("detach") {
+	if err := api.Streams().Println("%s", version); err != nil || c.Bool("detach") {
 		return err
+	}
+	if !isNext {
+		return checkLeftOut(ctx, api, v.users)
 	}
 	r := rotation{noun: n, api: api, ref: c.Args().First(), next: version}
 	return r.follow(ctx, c, v.users)
+}
+
+// checkLeftOut returns an error for each user of a file that a node still runs in an earlier version. So a command that is repeated
+// after it has left a node out does not report success.
+func checkLeftOut(ctx context.Context, api *conn.Conn, users []*controlv1.FileUser) error {
+	if len(users) == 0 {
+		return nil
+	}
+	filter := &controlv1.Filter{}
+	for _, u := range users {
+		filter.Ids = append(filter.Ids, formatter.ID(u.GetService()))
+	}
+	services, err := conn.ListServicesWithStatus(ctx, api, filter)
+	errs := []error{err}
+	for _, v := range services {
+		if v.GetStatus().GetLeftOutOutdated() > 0 {
+			errs = append(errs, progress.LeftOutError(v))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // secretHasData lets the leader compare the data in an update that keeps the labels, because no user can read a secret.
@@ -161,6 +184,7 @@ func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv
 	for _, u := range users {
 		r.services = append(r.services, formatter.ID(u.GetService()))
 	}
+	var leftOut []error
 	for _, u := range users {
 		updating, err := r.waitForUpdate(ctx, u)
 		if err != nil {
@@ -173,12 +197,19 @@ func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv
 			r.api.Streams().Info("service %s", u.GetName())
 		}
 		// If the service fails, the rotation ends with the reason.
-		if err := converge.Wait(ctx, c, r.api, formatter.ID(u.GetService()), u.GetName(), progress.Goal{Update: true, NoRun: true}); ctx.Err() != nil {
+		err = converge.Wait(ctx, c, r.api, formatter.ID(u.GetService()), u.GetName(), progress.Goal{Update: true, NoRun: true})
+		if ctx.Err() != nil {
 			return err
+		}
+		if iostreams.Code(err) == iostreams.ExitPartial {
+			leftOut = append(leftOut, err)
 		}
 	}
 	r.api.Waiting("the rotation of %s %s to end", r.name, r.ref)
-	return r.poll(ctx, func(view) bool { return false })
+	if err := r.poll(ctx, func(view) bool { return false }); err != nil {
+		return err
+	}
+	return errors.Join(leftOut...)
 }
 
 // waitForUpdate waits until a service has the next version in its template. It returns false if the
@@ -231,7 +262,7 @@ func (r *rotation) failure(ctx context.Context) error {
 // warnOfOutages names the services of a failed rotation that have no running task.
 func (r *rotation) warnOfOutages(ctx context.Context) {
 	if len(r.services) > 0 {
-		services, _ := conn.ListServices(ctx, r.api, &controlv1.Filter{Ids: r.services}) // the caller reports the failed rotation in any case
+		services, _ := conn.ListServicesWithStatus(ctx, r.api, &controlv1.Filter{Ids: r.services}) // the caller reports the failed rotation in any case
 		r.api.Streams().Warnings(formatter.Outages(services))
 	}
 }

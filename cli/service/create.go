@@ -52,10 +52,11 @@ func create(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			err = converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
-			if err != nil || svc.GetName() == "" || !slices.ContainsFunc(portspec.All(svc, template), portspec.IsLimited) {
+			if svc.GetName() == "" || !slices.ContainsFunc(portspec.All(svc, template), portspec.IsLimited) {
 				return err
 			}
-			return converge.AwaitClosedPortsOf(ctx, api, svc.GetName()) // a removed service with this name can have the port without the limit
+			// A removed service with this name can have the port without the limit.
+			return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPortsOf(ctx, api, svc.GetName()) })
 		}),
 	}
 }

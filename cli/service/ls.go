@@ -13,7 +13,7 @@ import (
 func ls(s *iostreams.Streams) *cli.Command {
 	return objects.List[*controlv1.ServiceView]{
 		Usage: "list the services", Filters: formatter.Services, Table: formatter.ServiceTable,
-		Query: conn.ListServices,
+		Query: conn.ListServicesWithStatus,
 		Name:  shortName,
 		ID:    func(v *controlv1.ServiceView) []byte { return v.GetService().GetId() },
 		Row:   formatter.ServiceRow,

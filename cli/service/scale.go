@@ -80,12 +80,11 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*sc
 	if c.Bool("detach") {
 		return refused
 	}
+	var err error
 	for _, ref := range taken {
-		if err := converge.Wait(ctx, c, api, byRef[ref].id, ref, byRef[ref].goal); err != nil {
-			return err
-		}
+		err = converge.AndThen(ctx, err, func() error { return converge.Wait(ctx, c, api, byRef[ref].id, ref, byRef[ref].goal) })
 	}
-	return refused
+	return converge.AndThen(ctx, err, func() error { return refused })
 }
 
 func refs(targets []*scaleTarget, byRef map[string]*scaleTarget) []string {

@@ -126,10 +126,8 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fil
 
 // awaitUpdate waits for the tasks of a changed service, and then for the nodes that have to close one of its ports.
 func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *controlv1.ServiceView, goal progress.Goal, ref string) error {
-	if err := converge.Wait(ctx, c, api, idOf(v), ref, goal); err != nil {
-		return err
-	}
-	return converge.AwaitClosedPortsOf(ctx, api, v.GetService().GetSpec().GetName())
+	err := converge.Wait(ctx, c, api, idOf(v), ref, goal)
+	return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPortsOf(ctx, api, v.GetService().GetSpec().GetName()) })
 }
 
 // apply updates the current service. After a conflicting change it reads the service

@@ -47,10 +47,8 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 	if d.c.Bool("detach") {
 		return nil
 	}
-	if err := seq.group.Wait(ctx, "ctl stack ps "+d.Name); err != nil {
-		return err
-	}
-	return converge.AwaitClosedPorts(ctx, d.api, inStack(d.Name))
+	err := seq.group.Finish(ctx, "ctl stack ps "+d.Name)
+	return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPorts(ctx, d.api, inStack(d.Name)) })
 }
 
 // pendingChanges returns the services that wait for a change.

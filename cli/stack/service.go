@@ -65,6 +65,9 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	if err != nil {
 		return action{}, err
 	}
+	if mode := u.request.GetSpec().GetReplicated(); s.DefaultReplicas && mode != nil && mode.GetReplicas() == 0 {
+		d.warn(s.Path, "service %s stays at 0 replicas, because the file has no deploy.replicas; to start it: ctl service scale %[1]s=1", name)
+	}
 	if len(u.keptLimits) > 0 {
 		d.warn(s.Path.With("ports"), "%s", portspec.KeptWarning(u.keptLimits, "x-skep: {from: all}"))
 	}

@@ -50,7 +50,7 @@ func inStack(name string) *controlv1.Filter {
 // listServices returns the services that match the filter by name, without those that are being
 // removed.
 func listServices(ctx context.Context, api *conn.Conn, filter *controlv1.Filter) ([]*controlv1.ServiceView, error) {
-	found, err := conn.ListServices(ctx, api, filter)
+	found, err := conn.ListServicesWithStatus(ctx, api, filter)
 	found = slices.DeleteFunc(found, func(v *controlv1.ServiceView) bool { return v.GetService().GetRemoving() })
 	slices.SortFunc(found, func(a, b *controlv1.ServiceView) int { return formatter.CompareNatural(nameOf(a), nameOf(b)) })
 	return found, err

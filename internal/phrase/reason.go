@@ -32,6 +32,15 @@ func IsNodeDown(reason string) bool { return strings.HasSuffix(reason, " "+NodeD
 // VolumeOn returns the part of a reason that names the node of a pinned volume.
 func VolumeOn(volume, node string) string { return "volume " + volume + " is on " + node }
 
+// HeldByDownNode returns the part of reason which says that the node with a volume of the task is down, without a duration, or "".
+func HeldByDownNode(reason string) string {
+	const end = ", which " + NodeDown
+	if before, _, found := strings.Cut(reason, end); found && strings.Contains(before, " is on ") {
+		return before + end
+	}
+	return ""
+}
+
 // HasVolumeOn reports whether reason contains a result of [VolumeOn] for volume.
 func HasVolumeOn(reason, volume string) bool { return strings.Contains(reason, VolumeOn(volume, "")) }
 

@@ -55,7 +55,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/ListNetworks": finders, "Control/GetNetwork": finders,
 
 	"Control/GetCluster": viewers, "Control/CheckNodeNetwork": viewers,
-	"Control/WatchService": viewers, "Control/WatchStats": viewers, "Control/WatchEvents": viewers,
+	"Control/WatchService": viewers, "Control/WatchServiceStatus": viewers, "Control/WatchStats": viewers, "Control/WatchEvents": viewers,
 	"Control/ReadServiceLogs": viewers, "Control/ListSecrets": viewers, "Control/GetSecret": viewers, "Control/ListConfigs": viewers,
 	"Control/ListVolumes": viewers, "Control/GetVolume": viewers, "Control/Explain": viewers, "Control/ListNodeFailures": viewers,
 

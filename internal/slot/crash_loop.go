@@ -11,23 +11,26 @@ import (
 const minRecovery = int64(10 * time.Second)
 
 // Restarts reports whether t has replaced before because that task ended by itself, and not because of an update or a new run.
-func (v *View[T]) Restarts(t, before *T) bool {
-	own, previous := v.own(t), v.own(before)
-	return previous.EndedByItself() && previous.Revision == own.Revision && previous.Run == own.Run
+func (t *Task) Restarts(before *Task) bool {
+	return before.EndedByItself() && before.Revision == t.Revision && before.Run == t.Run
 }
 
 // InCrashLoop reports whether t, which has not ended, is the latest attempt of a program that ends again and again. before is
-// the task that t has replaced, and now is log time. The loop is over when t has run twice as long as before did, or has been
-// starting for FailureWindow.
-func (v *View[T]) InCrashLoop(t, before *T, now int64) bool {
-	own, previous := v.own(t), v.own(before)
-	if !v.Restarts(t, before) || !previous.EndsRepeatedly() {
+// the task that t has replaced, or nil, and now is log time. The loop is over when t has run twice as long as before did, or has
+// been starting for FailureWindow.
+func (t *Task) InCrashLoop(before *Task, now int64) bool {
+	if !t.Restarts(before) || !before.EndsRepeatedly() {
 		return false
 	}
-	if own.Observed != taskstate.Running {
-		return now-own.CreatedAt < int64(FailureWindow)
+	if t.Observed != taskstate.Running {
+		return now-t.CreatedAt < int64(FailureWindow)
 	}
-	return now-cmp.Or(own.RanAt, own.ObservedAt) < max(minRecovery, 2*previous.runTime())
+	return now-cmp.Or(t.RanAt, t.ObservedAt) < max(minRecovery, 2*before.runTime())
+}
+
+// InCrashLoop is [Task.InCrashLoop].
+func (v *View[T]) InCrashLoop(t, before *T, now int64) bool {
+	return v.own(t).InCrashLoop(v.own(before), now)
 }
 
 // EndsRepeatedly reports whether the end of t follows another recent failure. The program of a service must not complete, so

@@ -65,7 +65,7 @@ func (v *View[T]) IsFinal(t *T) bool {
 // FromList converts a task of ListTasks. That shows each ended task as shut down, also if no manager has changed it.
 func FromList(view *controlv1.TaskView) Task {
 	t := FromWatch(view)
-	if t.Ended() && t.Desired == taskstate.Shutdown && t.DesiredAt <= t.CreatedAt {
+	if t.Ended() && (t.Desired == taskstate.Complete || t.Desired == taskstate.Shutdown && t.DesiredAt <= t.CreatedAt) {
 		t.Desired = taskstate.Running
 	}
 	return t

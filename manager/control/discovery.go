@@ -45,7 +45,15 @@ func discoveredService(v *controlv1.ServiceView) *controlv1.ServiceView {
 		},
 		Template: clusterspec.DiscoveredTemplate(v.GetTemplate()), PreviousTemplate: clusterspec.DiscoveredTemplate(v.GetPreviousTemplate()),
 		Networks: v.GetNetworks(), Running: v.GetRunning(), Desired: v.GetDesired(), Completed: v.GetCompleted(), Completions: v.GetCompletions(), NextRun: v.GetNextRun(),
-		LeftOut: v.GetLeftOut(),
+		LeftOut: v.GetLeftOut(), Status: discoveredStatus(v.GetStatus()),
+	}
+}
+
+func discoveredStatus(s *controlv1.ServiceStatus) *controlv1.ServiceStatus {
+	return &controlv1.ServiceStatus{
+		State: s.GetState(), Reason: s.GetReason(), Version: s.GetVersion(), Desired: s.GetDesired(), Running: s.GetRunning(), Ready: s.GetReady(),
+		Updated: s.GetUpdated(), Completed: s.GetCompleted(), Active: s.GetActive(), Surplus: s.GetSurplus(), Withdrawn: s.GetWithdrawn(),
+		LeftOut: s.GetLeftOut(), Down: s.GetDown(), ReadySince: s.GetReadySince(),
 	}
 }
 

@@ -7,10 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/calendar"
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -60,24 +58,19 @@ func oldRunWarnings(svc *modelv1.Service) []string {
 }
 
 // countRun sets the counts of view for the last run of its job.
-func countRun(snap *store.Snapshot, view *controlv1.ServiceView) {
-	svc := view.GetService()
-	spec, run := svc.GetSpec(), servicemode.LastRun(svc)
+func countRun(view *controlv1.ServiceView) {
+	spec := view.GetService().GetSpec()
 	if !servicemode.IsJob(spec) {
 		return
 	}
-	for t := range snap.TasksByService(id.Of(svc.GetId())) {
-		if t.Run == run.GetNumber() && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running {
-			view.Completed++
-		}
-	}
+	view.Completed = view.GetStatus().GetCompleted()
 	if job := spec.GetReplicatedJob(); job != nil {
 		view.Completions, view.Desired = job.GetCompletions(), job.GetCompletions()
 		if most := job.GetMaxConcurrent(); most > 0 {
 			view.Desired = min(view.GetDesired(), most)
 		}
 	} else {
-		view.Completions = view.GetCompleted() + view.GetDesired()
+		view.Completions, view.Desired = view.GetDesired(), view.GetStatus().GetActive()
 	}
 	if schedule := spec.GetSchedule(); schedule != nil {
 		if c, err := calendar.Parse(schedule); err == nil {

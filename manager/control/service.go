@@ -57,7 +57,7 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.GetServiceResponse{Service: visibleService(ctx, newServiceViewer(snap).view(svc))}, nil
+	return &controlv1.GetServiceResponse{Service: visibleService(ctx, newServiceViewer(snap).viewWithSlots(svc))}, nil
 }
 
 // CreateService creates a service and its first revision.

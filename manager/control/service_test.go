@@ -42,6 +42,7 @@ func TestAServiceIsStoredComplete(t *testing.T) {
 			Image: "docker.io/library/alpine:latest", StopGracePeriod: int64(10 * time.Second),
 		}},
 		Desired: 1,
+		Status:  &controlv1.ServiceStatus{State: controlv1.ServiceStatus_STATE_PROGRESSING, Version: v.GetService().GetMeta().GetVersion(), Desired: 1, Down: true},
 	}
 	if diff := cmp.Diff(want, v, protocmp.Transform(), protocmp.IgnoreFields(&modelv1.Service{}, "meta")); diff != "" {
 		t.Errorf("service (-want +got):\n%s", diff)

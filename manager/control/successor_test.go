@@ -94,8 +94,8 @@ func TestAGlobalServiceCountsTheNodesThatItLeavesOut(t *testing.T) {
 		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_PAUSE)
 		w.MarkDown(4, now(w.snapshot()))
 		w.SetAvailability("dev05", modelv1.Availability_AVAILABILITY_DRAIN)
-		if v := w.View("web"); v.GetRunning() != 1 || v.GetDesired() != 1 || v.GetLeftOut() != 3 {
-			t.Errorf("got %d running, %d desired and %d left out, want 1, 1 and the failed, the paused and the lost node", v.GetRunning(), v.GetDesired(), v.GetLeftOut())
+		if v := w.View("web"); v.GetRunning() != 1 || v.GetDesired() != 2 || v.GetLeftOut() != 2 {
+			t.Errorf("got %d running, %d desired and %d left out, want 1, 2 with the failed one, and the paused and the lost node", v.GetRunning(), v.GetDesired(), v.GetLeftOut())
 		}
 	})
 }

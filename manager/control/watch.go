@@ -35,7 +35,7 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	defer w.Close()
 	pulls := make(chan nodes.Progress)
 	if msg.GetPulls() {
-		defer s.WatchPulls(stream.Context(), x, pulls)()
+		defer s.WatchPulls(stream.Context(), pulls, x)()
 	}
 	var progress nodes.Progress
 	snap := s.snapshot()

@@ -114,9 +114,8 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 		c.Availability[a] = 0
 	}
 	lost := c.nodes(snap, now)
-	c.MissingTasks, c.DownServices = missingTasks(snap, lost)
+	c.services(snap)
 	c.UntrustedServices = untrustedServices(snap)
-	c.LoopbackTasks, c.WithdrawnTasks = loopbackTasks(snap), withdrawnTasks(snap)
 	c.FailingAddresses = failingAddresses(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
 	c.CanaryAges = canaryAges(snap, now)

@@ -8,15 +8,15 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
-	// agentPatience is how long an agent may have no session before its node is silent. The agents of healthy nodes
-	// lose theirs when their manager fails.
-	agentPatience = 4 * time.Second
+	// agentPatience is how long an agent may have no session before its node is silent.
+	agentPatience = servicestatus.Patience
 	// managerPatience is how long a manager may be unreachable before it is silent. A new leader has had no answer
 	// from any manager yet.
 	managerPatience = time.Second

@@ -1,15 +1,17 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,6 +33,10 @@ const (
 	TaskWaits
 	// OnlyLoopback means that a task answers only on loopback: on a published port, or on a port that was reachable before its update.
 	OnlyLoopback
+	// NoNode means that no node satisfies the constraints of a global service, or that all of them are left out.
+	NoNode
+	// ProgramEnded means that all tasks of a service with a port or a health check have completed.
+	ProgramEnded
 	// MisplacedData means that a task has filled a VOLUME of its image while its named volume is empty.
 	MisplacedData
 )
@@ -38,7 +44,9 @@ const (
 // A Service is a service with its slots.
 type Service struct {
 	*controlv1.ServiceView
-	Name string
+	// Status is computed from the lists, so that it matches their tasks and the present time. It hides that of the view.
+	Status *controlv1.ServiceStatus
+	Name   string
 	// Stack is empty if the service belongs to none.
 	Stack string
 	// Slots are sorted by number, or by node. Of a job, they are those of the last run.
@@ -99,14 +107,12 @@ func (s *Service) ServesWhilePaused() bool {
 func (s *Service) UpdateFailure() (where *Slot, failed *controlv1.TaskView) {
 	for _, slo := range s.Slots {
 		for _, t := range slo.Tasks {
-			ofUpdate := t.GetTask().GetRevision() == s.GetService().GetTarget() && changedAt(t) >= s.GetService().GetUpdate().GetStartedAt()
-			hasFailed := slo.failed(t) || t.GetTask().GetStatus().GetReadiness().GetWithdrawn()
-			if ofUpdate && hasFailed && t.GetTask().GetCreatedIndex() >= failed.GetTask().GetCreatedIndex() {
-				where, failed = slo, t
+			if bytes.Equal(t.GetTask().GetId(), s.Status.GetUpdateFailure().GetTask()) {
+				return slo, t
 			}
 		}
 	}
-	return where, failed
+	return nil, nil
 }
 
 // Canaries returns the number of slots that an update changes before its promotion, or 0 if it needs none.
@@ -121,13 +127,25 @@ func (s *Service) In(phases ...Phase) []*Slot {
 }
 
 // Up returns the number of slots that run.
-func (s *Service) Up() int { return len(Where(s.Slots, (*Slot).Runs)) }
+func (s *Service) Up() int { return int(s.Status.GetRunning()) }
 
 // Wanted returns the number of slots that should run now.
 func (s *Service) Wanted() int { return int(s.GetDesired()) }
 
-// Needed is Wanted with the nodes that a global service leaves out.
-func (s *Service) Needed() int { return int(formatter.DesiredTasks(s.ServiceView)) }
+// Needed returns the number of tasks that should run now, also on the nodes that are left out. An idle job needs none, and neither
+// does a slot whose task has completed.
+func (s *Service) Needed() int {
+	open := int(s.Status.GetDesired() - min(s.Status.GetDesired(), s.Status.GetCompleted()))
+	switch {
+	case s.IsIdle():
+		return 0
+	case s.IsJob():
+		return min(open, s.Wanted())
+	case s.Trouble == ProgramEnded:
+		return s.Wanted()
+	}
+	return open
+}
 
 func (s *Swarm) addServices(f *facts) {
 	tasks := map[string][]*controlv1.TaskView{}
@@ -148,6 +166,7 @@ func (s *Swarm) addServices(f *facts) {
 		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; shell.IsPlain(stack) {
 			svc.Stack = stack
 		}
+		svc.Status = servicestatus.FromViews(view, tasks[id], s.nodeRecord, s.AsOf)
 		svc.Slots = s.slots(svc, tasks[id])
 		if svc.Trouble = trouble(svc); svc.Trouble != NoTrouble {
 			svc.Findings = f.findings[id]
@@ -162,41 +181,33 @@ func (s *Swarm) addServices(f *facts) {
 	}
 }
 
+// nodeRecord returns the record of a node, or nil.
+func (s *Swarm) nodeRecord(x id.ID) *modelv1.Node {
+	if n := s.NodeByID(x.Bytes()); n != nil {
+		return n.GetNode()
+	}
+	return nil
+}
+
+// troubles has the reasons of a status that need an operator.
+var troubles = map[controlv1.ServiceStatus_Reason]Trouble{
+	servicestatus.RunFailed: RunFailed, servicestatus.UpdatePaused: UpdatePaused, servicestatus.NoRestart: TaskFails,
+	servicestatus.RegistryUnreachable: TaskFails, servicestatus.MissingImage: TaskFails, servicestatus.ProgramEnded: ProgramEnded,
+	servicestatus.TaskFails: TaskFails, servicestatus.OnlyLoopback: OnlyLoopback, servicestatus.TaskWaits: TaskWaits, servicestatus.NoNode: NoNode,
+}
+
 func trouble(s *Service) Trouble {
-	switch run := s.LastRun().GetState(); {
-	case s.GetService().GetRemoving():
+	switch t := troubles[s.Status.GetReason()]; {
+	case s.GetService().GetRemoving(), t == RunFailed && s.LastRun().GetState() == modelv1.JobRunState_JOB_RUN_STATE_STOPPED: // by an operator
 		return NoTrouble
-	case run == modelv1.JobRunState_JOB_RUN_STATE_FAILED, run == modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT:
-		return RunFailed
-	case s.Paused():
-		return UpdatePaused
-	case len(s.In(Failing)) > 0:
-		return TaskFails
-	case slices.ContainsFunc(s.Slots, s.answersOnlyOnLoopback):
-		return OnlyLoopback
-	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "", slices.ContainsFunc(s.Slots, (*Slot).successorWaits):
+	case t == TaskFails && len(s.In(Failing)) == 0: // the next attempt is under way
 		return TaskWaits
+	case t != NoTrouble:
+		return t
+	case s.Status.GetReason() == servicestatus.LeftOut && s.Status.GetDown():
+		return NoNode
 	case s.GetMountFault() != nil:
 		return MisplacedData
 	}
 	return NoTrouble
-}
-
-// answersOnlyOnLoopback reports whether the task of a slot runs, but its clients cannot reach the published port that it probes,
-// or whether that answer keeps the task of an update from becoming healthy.
-func (s *Service) answersOnlyOnLoopback(slot *Slot) bool {
-	task := slot.Task.GetTask()
-	if task.GetStatus().GetProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
-		return false
-	}
-	if !slot.Runs() {
-		return holdsSlot(slot.Task) && slot.Phase == Starting
-	}
-	switch task.GetRevision() {
-	case s.GetService().GetTarget():
-		return containerspec.PublishedProbePort(s.Spec(), s.GetTemplate()) != 0
-	case s.GetService().GetPrevious():
-		return containerspec.PublishedProbePort(s.Spec(), s.GetPreviousTemplate()) != 0
-	}
-	return false // the view does not have the template
 }

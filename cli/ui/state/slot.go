@@ -3,11 +3,11 @@ package state
 import (
 	"cmp"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -19,23 +19,17 @@ import (
 const failureMemory = 10 * time.Minute
 
 // Phase is the state of a slot. The worst one has the lowest value.
-type Phase int
+type Phase = controlv1.SlotStatus_Phase
 
-// The values of Phase.
+// The phases that pages show. A slot that has failed for good counts as Failing.
 const (
-	// Failing means that the task has failed or is withdrawn, or that the last ones did and this one has not run for long.
-	Failing Phase = iota
-	// Lost means that the node of the task is absent.
-	Lost
-	// Waiting means that the managers have a reason to give the task no node, that a fault keeps a cluster volume from it, or that
-	// a pinned volume keeps it on a node that is down.
-	Waiting
-	Starting
-	// Outdated means that the task runs another revision than the service should.
-	Outdated
-	Running
-	// Done means that the task has ended as it should.
-	Done
+	Failing  = servicestatus.SlotFailing
+	Lost     = servicestatus.SlotLost
+	Waiting  = servicestatus.SlotWaiting
+	Starting = servicestatus.SlotStarting
+	Outdated = servicestatus.SlotOutdated
+	Running  = servicestatus.SlotRunning
+	Done     = servicestatus.SlotCompleted
 )
 
 // A Slot is a place for one task of a service: a number, or a node of a global service.
@@ -60,7 +54,7 @@ type Slot struct {
 	Pull  *modelv1.PullProgress
 	Usage Usage
 
-	view slot.View[controlv1.TaskView]
+	status *controlv1.SlotStatus
 }
 
 // Name returns "service.slot".
@@ -79,126 +73,51 @@ func changedAt(t *controlv1.TaskView) int64 {
 // ChangedAt returns when the current task got its state.
 func (s *Slot) ChangedAt() int64 { return changedAt(s.Task) }
 
-// holdsSlot reports whether a task is meant to run and has not ended.
-func holdsSlot(t *controlv1.TaskView) bool {
-	return t.GetTask().GetDesired() <= taskstate.Running && !taskstate.Terminal(stateOf(t))
-}
-
-// slots groups the tasks of a service.
+// slots returns the slots of the status that have a task.
 func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 	type key struct {
 		number uint64
 		node   string
 	}
+	keyOf := func(t *modelv1.Task) key {
+		if t.GetSlot() != 0 {
+			return key{number: t.GetSlot()}
+		}
+		return key{node: string(t.GetNode())}
+	}
 	slices.SortFunc(tasks, func(a, b *controlv1.TaskView) int {
 		return cmp.Compare(b.GetTask().GetCreatedIndex(), a.GetTask().GetCreatedIndex())
 	})
-	byKey, run := map[key]*Slot{}, svc.LastRun().GetNumber()
+	byID, history := map[string]*controlv1.TaskView{}, map[key][]*controlv1.TaskView{}
 	for _, view := range tasks {
 		task := view.GetTask()
-		if task.GetDesired() == taskstate.Remove || task.GetRun() != run {
+		if byID[string(task.GetId())] = view; task.GetDesired() != taskstate.Remove && task.GetRun() == svc.LastRun().GetNumber() {
+			history[keyOf(task)] = append(history[keyOf(task)], view)
+		}
+	}
+	for _, status := range svc.Status.GetSlots() {
+		task := byID[string(status.GetTask())]
+		if task == nil {
 			continue
 		}
-		k, label := key{number: task.GetSlot()}, strconv.FormatUint(task.GetSlot(), 10)
-		if k.number == 0 {
-			k.node, label = string(task.GetNode()), cmp.Or(view.GetNodeName(), formatter.ShortID(task.GetNode()))
+		slo := &Slot{
+			Service: svc, Label: status.GetName(), Task: task, Tasks: history[keyOf(task.GetTask())], Node: s.NodeByID(task.GetTask().GetNode()),
+			Phase: max(status.GetPhase(), Failing), Wait: time.Duration(max(0, task.GetNextAt()-s.AsOf)), status: status,
 		}
-		if byKey[k] == nil {
-			byKey[k] = &Slot{Service: svc, Label: label}
-			slots = append(slots, byKey[k])
+		if next := byID[string(status.GetSuccessor())]; !taskstate.Terminal(stateOf(next)) {
+			slo.Successor = next
 		}
-		byKey[k].Tasks = append(byKey[k].Tasks, view)
+		if slo.Phase == Failing {
+			slo.Failure = byID[string(status.GetFailure().GetTask())]
+		}
+		slots = append(slots, slo)
 	}
-	for _, slo := range slots {
-		slo.chooseTask(s)
-		slo.Node = s.NodeByID(slo.Task.GetTask().GetNode())
-		slo.Phase, slo.Wait = slo.phase(s.AsOf), time.Duration(max(0, slo.Task.GetNextAt()-s.AsOf))
-	}
-	slots = slices.DeleteFunc(slots, (*Slot).abandoned)
 	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })
 	return slots
 }
 
-// chooseTask reads the tasks, and sets Task and Successor. A slot whose node is down shows the task that is to replace the lost one.
-func (s *Slot) chooseTask(swarm *Swarm) {
-	oldestFirst := slices.Clone(s.Tasks)
-	slices.Reverse(oldestFirst)
-	s.view = slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromList)
-	v := &s.view
-	switch n := swarm.NodeByID(v.Incumbent.GetTask().GetNode()); {
-	case v.Candidate != nil && n != nil && n.Presence == Down:
-		s.Task = v.Candidate
-	case v.Incumbent != nil && holdsSlot(v.Incumbent):
-		s.Task, s.Successor = v.Incumbent, v.Successor
-	default:
-		s.Task = cmp.Or(v.Successor, v.Incumbent, s.Tasks[0])
-	}
-}
-
-// abandoned reports whether a slot only has the history of a node or a run that needs no task any more.
-func (s *Slot) abandoned() bool {
-	switch svc := s.Service; {
-	case holdsSlot(s.Task), s.Phase == Done:
-		return false
-	case svc.IsGlobal():
-		return s.Phase != Failing || s.Node == nil || s.Node.Absent() || s.Node.Drained()
-	case svc.IsJob():
-		return s.Phase != Failing
-	}
-	return s.Service.Wanted() == 0
-}
-
-// phase judges the slot, and sets Failure.
-func (s *Slot) phase(now int64) Phase {
-	task, state := s.Task.GetTask(), s.State()
-	switch {
-	case s.failed(s.Task):
-		s.Failure = s.Task
-		return Failing
-	case state == taskstate.Complete:
-		return Done
-	case s.kept():
-		return Waiting
-	case s.Node != nil && s.Node.Absent() && taskstate.UnknownSince(state, s.Node.Status()) != 0:
-		return Lost
-	case s.EndedByReboot(), s.Unresponsive() != nil:
-		s.Failure = s.Task
-		return Failing
-	case !holdsSlot(s.Task): // its successor comes when it has stopped
-		return Starting
-	case s.Withdrawn():
-		s.Failure = s.Task
-		return Failing
-	case len(task.GetNode()) == 0 && task.GetReason() != "", formatter.VolumeFault(task) != "":
-		return Waiting
-	case s.previous() != nil && s.view.InCrashLoop(s.Task, s.previous(), now):
-		s.Failure = s.previous()
-		return Failing
-	case state != taskstate.Running:
-		return Starting
-	case task.GetRevision() != s.Service.GetService().GetTarget() && (s.Service.Updating() || s.Service.Paused()):
-		return Outdated
-	}
-	return Running
-}
-
-// kept reports whether the managers give a reason why the current task stays on a node that is down: its pinned volume. An
-// exclusive task has another reason, and does not stay.
-func (s *Slot) kept() bool {
-	stays := holdsSlot(s.Task) && s.Task.GetTask().GetReason() != "" && !s.Service.Spec().GetExclusive()
-	return stays && s.Node != nil && s.Node.Presence == Down
-}
-
 // Withdrawn reports whether the current task keeps running although it fails its health check.
-func (s *Slot) Withdrawn() bool {
-	return holdsSlot(s.Task) && taskstate.IsWithdrawn(s.Task.GetTask().GetStatus())
-}
-
-// successorWaits reports whether the managers have a reason to give the successor no node.
-func (s *Slot) successorWaits() bool {
-	next := s.Successor.GetTask()
-	return len(next.GetNode()) == 0 && next.GetReason() != ""
-}
+func (s *Slot) Withdrawn() bool { return s.status.GetWithdrawn() }
 
 // EndedByReboot reports whether the host of the current task has started again, and its agent has not reported the end of the task.
 func (s *Slot) EndedByReboot() bool {
@@ -215,39 +134,20 @@ func (s *Slot) Unresponsive() *modelv1.UnresponsiveTask {
 	return sickness.OfTask(s.Node.Status(), task)
 }
 
-// failed reports whether a task of the slot has ended although it should not.
-func (s *Slot) failed(task *controlv1.TaskView) bool {
-	switch stateOf(task) {
-	case taskstate.Failed, taskstate.Rejected:
-		return true
-	case taskstate.Complete:
-		return !s.Service.IsJob() && cmp.Or(s.Service.Spec().GetRestart().GetCondition(), modelv1.RestartCondition_RESTART_CONDITION_ANY) == modelv1.RestartCondition_RESTART_CONDITION_ANY
-	}
-	return false
-}
-
-// previous returns the task before the current one, or nil if there is none or the current one is not the newest.
-func (s *Slot) previous() *controlv1.TaskView {
-	if len(s.Tasks) < 2 || s.Task != s.Tasks[0] {
-		return nil
-	}
-	return s.Tasks[1]
-}
-
 // RecentFailure returns the time at which the task before the current one has failed, if that was in the last minutes, or 0.
 func (s *Slot) RecentFailure(now int64) int64 {
-	before := s.previous()
-	hasFailed := before != nil && s.failed(before) && s.view.Restarts(s.Task, before)
-	if !hasFailed || time.Duration(now-changedAt(before)) > failureMemory {
+	if len(s.Tasks) < 2 || s.Task != s.Tasks[0] {
 		return 0
 	}
-	return changedAt(before)
+	task, before := slot.FromList(s.Task), slot.FromList(s.Tasks[1])
+	if at := changedAt(s.Tasks[1]); task.Restarts(&before) && time.Duration(now-at) <= failureMemory {
+		return at
+	}
+	return 0
 }
 
-// Runs reports whether the container of the slot runs now and is not withdrawn. It also does between the failures of a crash loop.
-func (s *Slot) Runs() bool {
-	return s.Phase == Running || s.Phase == Outdated || s.Phase == Failing && s.Failure != s.Task && s.State() == taskstate.Running
-}
+// Runs reports whether the task of the slot gets connections. It also does between the failures of a crash loop.
+func (s *Slot) Runs() bool { return s.status.GetRunning() }
 
 // account adds the slot and its usage to its service and its node.
 func (s *Slot) account(f *facts) {

@@ -30,6 +30,10 @@ func Trouble(s *state.Service) string {
 		return "fails on " + List(slices.Compact(nodes))
 	case state.MisplacedData:
 		return "writes its data outside its volume"
+	case state.NoNode:
+		return "runs on no node"
+	case state.ProgramEnded:
+		return "has ended, although it has a port or a health check"
 	case state.OnlyLoopback:
 		return "answers only on loopback"
 	case state.UpdatePaused:
@@ -150,7 +154,7 @@ func Stack(stack *state.Stack) string {
 	}
 	up, wanted := 0, 0
 	for _, s := range stack.Services {
-		up, wanted = up+s.Up(), wanted+s.Wanted()
+		up, wanted = up+s.Up(), wanted+s.Needed()
 	}
 	if wanted == 1 && up == 0 {
 		return "Its task does not run."

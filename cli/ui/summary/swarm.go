@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicestatus"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -284,7 +285,7 @@ func running(s *state.Swarm) Lines {
 	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
 		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
 	}
-	if l.Second = sentences(pausedUpdates(s), restarted(s), withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
+	if l.Second = sentences(pausedUpdates(s), restarted(s), leftOut(s), nodeFaults(s), changes(s)); l.Second == "" {
 		l.Second = sentences("Nothing is being changed.", lastFailure(s))
 	}
 	return l
@@ -304,12 +305,12 @@ func pausedUpdates(s *state.Swarm) string {
 
 // isStarting reports whether a service that should run has no task that does.
 func isStarting(s *state.Service) bool {
-	return !s.IsJob() && s.Wanted() > 0 && s.Up() == 0 && !hasEnded(s)
+	return s.Status.GetDown()
 }
 
 // hasEnded reports whether all tasks of a service that is no job have completed, and its restart policy starts no others.
 func hasEnded(s *state.Service) bool {
-	return !s.IsJob() && s.Wanted() > 0 && len(s.In(state.Done)) >= s.Wanted()
+	return !s.IsJob() && s.Status.GetState() == servicestatus.Completed
 }
 
 // restarted names the slots whose last task has failed in the last minutes, or returns "".
@@ -329,15 +330,13 @@ func restarted(s *state.Swarm) string {
 	return List(names) + Verb(len(names), " runs again after a failure at ", " run again after failures, the last at ") + Minute(last) + " UTC."
 }
 
-// withoutNodes names the global services whose constraints no node satisfies, or returns "".
-func withoutNodes(s *state.Swarm) string {
-	names := Names(state.Where(s.Services, func(s *state.Service) bool {
-		return s.IsGlobal() && !s.IsJob() && s.Wanted() == 0 && !s.GetService().GetRemoving()
-	}), ServiceName)
+// leftOut names the services that lack a task of their present version on some node, or returns "".
+func leftOut(s *state.Swarm) string {
+	names := Names(state.Where(s.Services, func(s *state.Service) bool { return s.Status.GetLeftOut() > 0 && !s.IsJob() }), ServiceName)
 	if len(names) == 0 {
 		return ""
 	}
-	return List(names) + Verb(len(names), " is", " are") + " global, but on no node."
+	return List(names) + Verb(len(names), " leaves", " leave") + " out a node."
 }
 
 // changes returns what is being changed, or "".

@@ -140,9 +140,7 @@ func tasksFact(s *state.Swarm) fact {
 	var others cells
 	up, wanted := 0, 0
 	for _, svc := range s.Services {
-		if !svc.IsIdle() {
-			up, wanted = up+svc.Up(), wanted+svc.Wanted()
-		}
+		up, wanted = up+svc.Up(), wanted+svc.Needed()
 		others = append(others, state.Where(cellsOf(svc), func(p state.Phase) bool { return p < state.Outdated })...)
 	}
 	f := fact{Name: "Tasks", Value: summary.Number(up) + " of " + summary.Number(wanted) + " running", Note: cmp.Or(others.label(), "None fails or waits")}

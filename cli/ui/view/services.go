@@ -129,9 +129,9 @@ func serviceIcon(s *state.Service) icon {
 		return iconWait
 	case s.Trouble != state.NoTrouble, len(s.In(state.Lost)) > 0:
 		return iconBad
-	case s.AwaitsPromotion():
+	case s.AwaitsPromotion(), s.Status.GetLeftOut() > 0:
 		return iconWait
-	case s.Updating(), s.GetService().GetRemoving(), s.Up() < s.Wanted():
+	case s.Updating(), s.GetService().GetRemoving(), s.Up() < s.Needed():
 		return iconMove
 	case s.Wanted() == 0 && !s.IsJob():
 		return iconOff
@@ -147,7 +147,7 @@ func cellsOf(s *state.Service) (c cells) {
 		}
 	}
 	const maxMissing = 100_000 // a user can ask for any number
-	for range min(maxMissing, s.Wanted()-len(s.Slots)) {
+	for range min(maxMissing, s.Needed()-len(c)) {
 		c = append(c, state.Starting)
 	}
 	return c
@@ -159,7 +159,7 @@ func newServiceRow(s *state.Swarm, svc *state.Service) serviceRow {
 		Note: cut(serviceNote(svc), maxNote), Count: fraction(svc.Up(), svc.Needed()), CPUs: cpus(svc.Usage, 1), Memory: summary.Bytes(svc.Usage.Memory),
 		Ports: strings.Join(atMost(openPorts(svc), 3), " "), Version: summary.ServiceVersion(svc), Changed: summary.Age(s.Since(svc.GetService().GetMeta().GetUpdatedAt())),
 	}
-	if svc.IsJob() && svc.Wanted() == 0 {
+	if svc.IsIdle() {
 		row.Count = ""
 		if svc.LastRun().GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 			row.Count = "done"

@@ -1,10 +1,7 @@
 package display
 
 import (
-	"sync"
-
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -65,56 +62,4 @@ func AwaitsNode(snap *store.Snapshot, t *store.Task) bool {
 		return false
 	}
 	return snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
-}
-
-// A Coverage finds the nodes that global services and jobs leave out. It reads the nodes of its snapshot once, and only if it is
-// asked about such a service.
-type Coverage struct {
-	snap  *store.Snapshot
-	nodes func() []usableNode
-}
-
-// A usableNode is a member that is not drained.
-type usableNode struct {
-	schedule.Node
-	joinedAt int64
-}
-
-// NewCoverage returns the Coverage of a snapshot.
-func NewCoverage(snap *store.Snapshot) Coverage {
-	return Coverage{snap, sync.OnceValue(func() (nodes []usableNode) {
-		for n := range snap.Nodes() {
-			if n.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING && n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN {
-				nodes = append(nodes, usableNode{schedule.NodeOf(n), n.GetMeta().GetCreatedAt()})
-			}
-		}
-		return nodes
-	})}
-}
-
-// LeftOut returns the nodes that satisfy the constraints of a global service and are not drained, but have no task that should
-// run. Of a job, it considers the nodes of the last run, and a completed task counts too.
-func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
-	x, revision, run := id.Of(svc.GetId()), svc.GetTarget(), servicemode.LastRun(svc)
-	if !servicemode.HasNodeSlots(svc.GetSpec()) || svc.GetRemoving() || run == nil && servicemode.IsJob(svc.GetSpec()) {
-		return nil
-	}
-	if run != nil {
-		revision = run.GetRevision()
-	}
-	covered := make(map[id.ID]bool, c.snap.ServiceCount(x).Wanted)
-	for t := range c.snap.TasksByService(x) {
-		completed := run != nil && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running
-		if t.Run == run.GetNumber() && (t.HoldsReplica() && !t.Held() || completed) {
-			covered[t.Node] = !AwaitsNode(c.snap, t)
-		}
-	}
-	g, _ := schedule.GroupOf(x, c.snap.Revision(x, revision), c.snap.TeamOfService(x)) // with an unreadable placement, more nodes count
-	all := c.nodes()
-	for i := range all {
-		if n := &all[i]; !covered[n.ID] && (run == nil || n.joinedAt <= run.GetStartedAt()) && g.ViolatedConstraint(&n.Node) == "" {
-			nodes = append(nodes, n.ID)
-		}
-	}
-	return nodes
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -182,15 +182,19 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 // waitingCanaries adds that the update waits for a promotion, with the places of the canaries.
 func (e *explainer) waitingCanaries(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
-	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !e.runsTarget(svc, t) })
+	canaries := e.updated(svc, tasks)
 	evidence := append([]string{fmt.Sprintf("%d of %d tasks run the new revision", len(canaries), len(tasks))}, e.places(canaries)...)
 	e.add(rankWaiting, fmt.Sprintf("%s: its canaries have waited for a promotion for %s", name, e.duration(svc.GetUpdate().GetWaitsSince())), "ctl service promote "+name,
 		append(evidence, fmt.Sprintf("ctl service rollback %s returns to the previous revision", name))...)
 }
 
-// runsTarget reports whether t has the target revision of its service, and counts as running.
-func (e *explainer) runsTarget(svc *modelv1.Service, t *store.Task) bool {
-	return t.Revision == svc.GetTarget() && t.Available() && !lookup.IsDown(e.snap.Node(t.Node))
+// updated returns those of the tasks that run the target revision of their service.
+func (e *explainer) updated(svc *modelv1.Service, tasks []*store.Task) []*store.Task {
+	runs := map[id.ID]bool{}
+	for _, s := range status.NewReader(e.snap).WithSlots(svc).GetSlots() {
+		runs[id.Of(s.GetTask())] = s.GetRunning() && !s.GetOutdated()
+	}
+	return slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !runs[t.ID] })
 }
 
 // progress describes how far an update is, and what limits it.
@@ -198,7 +202,7 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if moves := len(svc.GetMoves()); moves > 0 {
 		lines = append(lines, fmt.Sprintf("it moves %d of %d tasks", moves, len(tasks)))
 	} else {
-		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !e.runsTarget(svc, t) })
+		done := e.updated(svc, tasks)
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
 	if n := rollout.Of(svc).Canaries; n > 0 {

@@ -22,7 +22,7 @@ const (
 	pullNodes = 64
 	// pullTimeout limits the wait for the nodes. The tasks of a slower node have no progress.
 	pullTimeout = 2 * time.Second
-	// pullInterval is the interval at which WatchService asks the nodes.
+	// pullInterval is the interval at which a watch asks the nodes.
 	pullInterval = 2 * time.Second
 	// maxRetryReason limits why a node retries a step, in bytes. The rest is cut off.
 	maxRetryReason = 1200
@@ -120,16 +120,16 @@ func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) Progress
 	return found
 }
 
-// WatchPulls sends the progress of a service's image pulls until the caller calls stop, but nothing while no task can pull.
-func (s *Server) WatchPulls(ctx context.Context, service id.ID, to chan<- Progress) (stop func()) {
+// WatchPulls sends the progress of the image pulls of services until the caller calls stop, but nothing while no task can pull.
+func (s *Server) WatchPulls(ctx context.Context, to chan<- Progress, services ...id.ID) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	running.Go(func() { s.sendPulls(ctx, service, to) })
+	running.Go(func() { s.sendPulls(ctx, services, to) })
 	return func() { cancel(); running.Wait() }
 }
 
 // sendPulls is the loop of WatchPulls. It runs until ctx ends.
-func (s *Server) sendPulls(ctx context.Context, service id.ID, to chan<- Progress) {
+func (s *Server) sendPulls(ctx context.Context, services []id.ID, to chan<- Progress) {
 	tick := time.NewTicker(pullInterval)
 	defer tick.Stop()
 	for {
@@ -138,7 +138,10 @@ func (s *Server) sendPulls(ctx context.Context, service id.ID, to chan<- Progres
 			return
 		case <-tick.C:
 		}
-		tasks := PullingTasks(s.snapshot(), service)
+		var tasks []*controlv1.TaskView
+		for _, service := range services {
+			tasks = append(tasks, PullingTasks(s.snapshot(), service)...)
+		}
 		if len(tasks) == 0 {
 			continue
 		}

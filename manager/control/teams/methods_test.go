@@ -42,8 +42,9 @@ var openMethods = map[string]string{
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}} |
 		changes {deploy_file {kind: FILE_KIND_CONFIG ref: "shop_conf" size: 1}}`,
-	"PromoteService": `ref: "shop_try" revision: 2`,
-	"ListServices":   "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
+	"PromoteService":     `ref: "shop_try" revision: 2`,
+	"WatchServiceStatus": `services: "WEB_ID"`,
+	"ListServices":       "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
 	"ListServiceCertificates": ` | ref: "shop_web"`,
 	"CheckImages":             `image: "alpine" | service: "shop_web"`,
 	"ResolveImage":            `image: "alpine"`, "ReadServiceLogs": `refs: "shop_web"`, "WatchStats": "nodes: true", "ListProcesses": `ref: "shop_web"`,
@@ -119,7 +120,8 @@ func (w *world) validRequests(method protoreflect.MethodDescriptor) (all []proto
 	}
 	input, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
 	w.must(input, err)
-	text = strings.NewReplacer("TEAM", "shop", "WEB_VERSION", version(store.ClaimServiceName, "shop_web", store.KindService),
+	web := fmt.Sprintf("% x", snap.ServiceByName("shop_web").GetId())
+	text = strings.NewReplacer("TEAM", "shop", "WEB_ID", `\x`+strings.ReplaceAll(web, " ", `\x`), "WEB_VERSION", version(store.ClaimServiceName, "shop_web", store.KindService),
 		"KEY_VERSION", version(store.ClaimSecretName, "shop_key", store.KindSecret), "CONF_VERSION", version(store.ClaimConfigName, "shop_conf", store.KindConfig)).Replace(text)
 	for one := range strings.SplitSeq(text, "|") {
 		all = append(all, parse(w.T, input.New().Interface(), one))

@@ -3723,8 +3723,10 @@ type ServiceView struct {
 	MountFault *MountFault `protobuf:"bytes,13,opt,name=mount_fault,json=mountFault,proto3" json:"mount_fault,omitempty"`
 	// The nodes of service.unconfirmed_nodes. Empty: each removed port and each limit is in effect on all nodes.
 	UnconfirmedNodes []*UnconfirmedNode `protobuf:"bytes,14,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Absent: the manager has version 0.4.
+	Status        *ServiceStatus `protobuf:"bytes,15,opt,name=status,proto3" json:"status,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceView) Reset() {
@@ -3851,6 +3853,13 @@ func (x *ServiceView) GetMountFault() *MountFault {
 func (x *ServiceView) GetUnconfirmedNodes() []*UnconfirmedNode {
 	if x != nil {
 		return x.UnconfirmedNodes
+	}
+	return nil
+}
+
+func (x *ServiceView) GetStatus() *ServiceStatus {
+	if x != nil {
+		return x.Status
 	}
 	return nil
 }
@@ -6509,6 +6518,123 @@ func (x *WatchServiceRequest) GetPulls() bool {
 	return false
 }
 
+type WatchServiceStatusRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ids of the services, at most 10,000.
+	Services      [][]byte `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchServiceStatusRequest) Reset() {
+	*x = WatchServiceStatusRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchServiceStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchServiceStatusRequest) ProtoMessage() {}
+
+func (x *WatchServiceStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchServiceStatusRequest.ProtoReflect.Descriptor instead.
+func (*WatchServiceStatusRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *WatchServiceStatusRequest) GetServices() [][]byte {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// WatchServiceStatusResponse is the state of one service. Of more than 20 slots, its status has the 20 worst.
+type WatchServiceStatusResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Absent: the service does not exist.
+	Service *ServiceView `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	// The tasks and successors of the slots in the status, with the progress of their image pulls.
+	Tasks []*TaskView `protobuf:"bytes,3,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	// Log time of the answer.
+	Now           int64 `protobuf:"varint,4,opt,name=now,proto3" json:"now,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchServiceStatusResponse) Reset() {
+	*x = WatchServiceStatusResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchServiceStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchServiceStatusResponse) ProtoMessage() {}
+
+func (x *WatchServiceStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchServiceStatusResponse.ProtoReflect.Descriptor instead.
+func (*WatchServiceStatusResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *WatchServiceStatusResponse) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *WatchServiceStatusResponse) GetService() *ServiceView {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *WatchServiceStatusResponse) GetTasks() []*TaskView {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *WatchServiceStatusResponse) GetNow() int64 {
+	if x != nil {
+		return x.Now
+	}
+	return 0
+}
+
 // WatchServiceResponse contains the service and all tasks in the first response, then all
 // changes of one index together.
 type WatchServiceResponse struct {
@@ -6535,7 +6661,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +6673,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6686,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -6635,7 +6761,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6647,7 +6773,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6660,7 +6786,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -6712,7 +6838,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6724,7 +6850,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6737,7 +6863,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -6801,7 +6927,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6813,7 +6939,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6826,7 +6952,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -6889,7 +7015,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +7027,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +7040,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Event) GetType() string {
@@ -6983,7 +7109,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7121,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7134,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -7055,7 +7181,7 @@ type LoginResponse struct {
 
 func (x *LoginResponse) Reset() {
 	*x = LoginResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7193,7 @@ func (x *LoginResponse) String() string {
 func (*LoginResponse) ProtoMessage() {}
 
 func (x *LoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7206,7 @@ func (x *LoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
 func (*LoginResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *LoginResponse) GetIssued() *IssuedUser {
@@ -7109,7 +7235,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7247,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7260,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -7195,7 +7321,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +7333,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +7346,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -7239,7 +7365,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7251,7 +7377,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7264,7 +7390,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -7287,7 +7413,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7299,7 +7425,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7312,7 +7438,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -7345,7 +7471,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7357,7 +7483,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7370,7 +7496,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -7389,7 +7515,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7401,7 +7527,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7414,7 +7540,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -7434,7 +7560,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7446,7 +7572,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7459,7 +7585,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -7485,7 +7611,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7497,7 +7623,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7510,7 +7636,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -7533,7 +7659,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7545,7 +7671,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7558,7 +7684,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -7598,7 +7724,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7610,7 +7736,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7623,7 +7749,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7643,7 +7769,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7655,7 +7781,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7668,7 +7794,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7694,7 +7820,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7706,7 +7832,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7719,7 +7845,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7741,7 +7867,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7753,7 +7879,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7766,7 +7892,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7792,7 +7918,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7804,7 +7930,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +7943,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7835,7 +7961,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7847,7 +7973,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7860,7 +7986,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 type ListManagersResponse struct {
@@ -7874,7 +8000,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +8012,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +8025,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7940,7 +8066,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7952,7 +8078,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7965,7 +8091,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -8059,7 +8185,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8197,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8210,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -8117,7 +8243,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8129,7 +8255,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8142,7 +8268,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -8166,7 +8292,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8178,7 +8304,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8191,7 +8317,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -8225,7 +8351,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8363,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8376,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -8271,7 +8397,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8283,7 +8409,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8296,7 +8422,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -8323,7 +8449,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8335,7 +8461,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8348,7 +8474,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -8374,7 +8500,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8386,7 +8512,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8399,7 +8525,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -8419,7 +8545,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8431,7 +8557,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8444,7 +8570,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -8472,7 +8598,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8484,7 +8610,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8497,7 +8623,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -8524,7 +8650,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8536,7 +8662,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8549,7 +8675,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -8577,7 +8703,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8589,7 +8715,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8602,7 +8728,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8627,7 +8753,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8765,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8652,7 +8778,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8672,7 +8798,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8684,7 +8810,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8697,7 +8823,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8740,7 +8866,7 @@ type UnsavedUnlockKey struct {
 
 func (x *UnsavedUnlockKey) Reset() {
 	*x = UnsavedUnlockKey{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8752,7 +8878,7 @@ func (x *UnsavedUnlockKey) String() string {
 func (*UnsavedUnlockKey) ProtoMessage() {}
 
 func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8765,7 +8891,7 @@ func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsavedUnlockKey.ProtoReflect.Descriptor instead.
 func (*UnsavedUnlockKey) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *UnsavedUnlockKey) GetManager() string {
@@ -8797,7 +8923,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8809,7 +8935,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8822,7 +8948,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8863,7 +8989,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8875,7 +9001,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8888,7 +9014,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8916,7 +9042,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8928,7 +9054,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8941,7 +9067,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -8966,7 +9092,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8978,7 +9104,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8991,7 +9117,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 type ReadAuditRequest struct {
@@ -9016,7 +9142,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9028,7 +9154,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9041,7 +9167,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -9112,7 +9238,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9124,7 +9250,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9137,7 +9263,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -9187,7 +9313,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9199,7 +9325,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9212,7 +9338,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -9256,7 +9382,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9268,7 +9394,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9281,7 +9407,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -9325,7 +9451,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9337,7 +9463,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9350,7 +9476,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -9405,7 +9531,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9543,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9556,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9458,7 +9584,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9596,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9609,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9600,7 +9726,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9612,7 +9738,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9625,7 +9751,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9659,7 +9785,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9797,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9684,7 +9810,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9713,7 +9839,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9725,7 +9851,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9738,7 +9864,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9780,7 +9906,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a$skep/control/v1/service_status.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -10060,7 +10186,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa6\x05\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xde\x05\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -10077,7 +10203,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\bidentity\x18\f \x01(\v2\x1b.skep.model.v1.ServiceNamesR\bidentity\x12<\n" +
 	"\vmount_fault\x18\r \x01(\v2\x1b.skep.control.v1.MountFaultR\n" +
 	"mountFault\x12M\n" +
-	"\x11unconfirmed_nodes\x18\x0e \x03(\v2 .skep.control.v1.UnconfirmedNodeR\x10unconfirmedNodes\"9\n" +
+	"\x11unconfirmed_nodes\x18\x0e \x03(\v2 .skep.control.v1.UnconfirmedNodeR\x10unconfirmedNodes\x126\n" +
+	"\x06status\x18\x0f \x01(\v2\x1e.skep.control.v1.ServiceStatusR\x06status\"9\n" +
 	"\x0fUnconfirmedNode\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04down\x18\x02 \x01(\bR\x04down\"Z\n" +
@@ -10268,7 +10395,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13WatchServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x14\n" +
 	"\x05parts\x18\x02 \x01(\bR\x05parts\x12\x14\n" +
-	"\x05pulls\x18\x03 \x01(\bR\x05pulls\"\x85\x02\n" +
+	"\x05pulls\x18\x03 \x01(\bR\x05pulls\"7\n" +
+	"\x19WatchServiceStatusRequest\x12\x1a\n" +
+	"\bservices\x18\x01 \x03(\fR\bservices\"\xa7\x01\n" +
+	"\x1aWatchServiceStatusResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x126\n" +
+	"\aservice\x18\x02 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\x12/\n" +
+	"\x05tasks\x18\x03 \x03(\v2\x19.skep.control.v1.TaskViewR\x05tasks\x12\x10\n" +
+	"\x03now\x18\x04 \x01(\x03R\x03now\"\x85\x02\n" +
 	"\x14WatchServiceResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x126\n" +
 	"\aservice\x18\x02 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\x12/\n" +
@@ -10509,7 +10643,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xc2q\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xe1r\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -10667,7 +10801,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"WatchStats\x12\".skep.control.v1.WatchStatsRequest\x1a#.skep.control.v1.WatchStatsResponse\"!\xa2\xbb\x18\x1d\n" +
 	"\x01\x05\x18\x01(\x012\x12see what tasks useH\x010\x01\x12}\n" +
 	"\fWatchService\x12$.skep.control.v1.WatchServiceRequest\x1a%.skep.control.v1.WatchServiceResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x18\x01(\x012\x0fwatch a serviceH\x010\x01\x12\x8f\x01\n" +
+	"\x01\x05\x18\x01(\x012\x0fwatch a serviceH\x010\x01\x12\x9c\x01\n" +
+	"\x12WatchServiceStatus\x12*.skep.control.v1.WatchServiceStatusRequest\x1a+.skep.control.v1.WatchServiceStatusResponse\"+\xa2\xbb\x18'\n" +
+	"\x01\x05\x18\x01(\x012\x1cwatch the status of servicesH\x010\x01\x12\x8f\x01\n" +
 	"\x0fReadServiceLogs\x12'.skep.control.v1.ReadServiceLogsRequest\x1a(.skep.control.v1.ReadServiceLogsResponse\"'\xa2\xbb\x18#\n" +
 	"\x01\x05\x18\x01(\b2\x18read the output of tasksH\x010\x01\x12q\n" +
 	"\n" +
@@ -10777,7 +10913,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 158)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10881,584 +11017,592 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*ListTasksRequest)(nil),                // 99: skep.control.v1.ListTasksRequest
 	(*ListTasksResponse)(nil),               // 100: skep.control.v1.ListTasksResponse
 	(*WatchServiceRequest)(nil),             // 101: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),            // 102: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),              // 103: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                     // 104: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),             // 105: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                           // 106: skep.control.v1.Event
-	(*IssuedUser)(nil),                      // 107: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                   // 108: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),               // 109: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),              // 110: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),                // 111: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 112: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),                  // 113: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),                 // 114: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),               // 115: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),              // 116: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),              // 117: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),             // 118: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),                // 119: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),               // 120: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),     // 121: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil),    // 122: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),             // 123: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),            // 124: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),              // 125: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),             // 126: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),               // 127: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),              // 128: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),                 // 129: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),                // 130: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),              // 131: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),             // 132: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),               // 133: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),              // 134: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),               // 135: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),              // 136: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),             // 137: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),            // 138: skep.control.v1.GetUnlockKeyResponse
-	(*UnsavedUnlockKey)(nil),                // 139: skep.control.v1.UnsavedUnlockKey
-	(*RotateUnlockKeyRequest)(nil),          // 140: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 141: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 142: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 143: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 144: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 145: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 146: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 147: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 148: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 149: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 150: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 151: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 152: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 153: skep.control.v1.TrialRefusal
-	nil,                                     // 154: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 155: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 156: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 157: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 158: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 159: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 160: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 161: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 162: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 163: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 164: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 165: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 166: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 167: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 168: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 169: skep.model.v1.Node
-	(v1.Membership)(0),                      // 170: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 171: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 172: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 173: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 174: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 175: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 176: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 177: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 178: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 179: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 180: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 181: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 182: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 183: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 184: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 185: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 186: skep.model.v1.File
-	(*FileUser)(nil),                        // 187: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 188: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 189: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 190: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 191: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 192: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 193: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 194: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 195: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 196: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 197: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 198: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 199: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 200: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 201: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 202: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 203: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 204: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 205: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 206: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 207: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 208: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 209: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 210: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 211: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 212: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 213: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 214: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 215: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 216: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 217: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 218: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 219: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 220: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 221: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 222: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 223: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 224: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 225: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 226: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 227: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 228: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 229: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 230: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 231: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 232: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 233: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 234: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 235: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 236: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 237: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 238: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 239: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 240: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 241: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 242: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 243: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 244: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 245: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 246: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 247: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 248: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 249: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 250: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 251: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 252: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 253: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 254: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 255: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 256: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 257: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 258: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 259: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 260: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 261: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 262: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 263: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 264: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 265: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 266: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 267: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 268: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 269: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 270: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 271: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 272: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 273: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 274: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 275: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 276: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 277: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 278: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 279: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 280: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 281: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 282: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 283: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 284: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 285: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 286: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 287: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 288: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 289: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 290: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 291: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 292: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 293: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 294: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 295: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 296: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 297: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 298: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 299: skep.control.v1.RemoveLoginRuleResponse
+	(*WatchServiceStatusRequest)(nil),       // 102: skep.control.v1.WatchServiceStatusRequest
+	(*WatchServiceStatusResponse)(nil),      // 103: skep.control.v1.WatchServiceStatusResponse
+	(*WatchServiceResponse)(nil),            // 104: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 105: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 106: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 107: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 108: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 109: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 110: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 111: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 112: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 113: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 114: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 115: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 116: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 117: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 118: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 119: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 120: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 121: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 122: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 123: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 124: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 125: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 126: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 127: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 128: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 129: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 130: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 131: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 132: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 133: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 134: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 135: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 136: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 137: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 138: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 139: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 140: skep.control.v1.GetUnlockKeyResponse
+	(*UnsavedUnlockKey)(nil),                // 141: skep.control.v1.UnsavedUnlockKey
+	(*RotateUnlockKeyRequest)(nil),          // 142: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 143: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 144: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 145: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 146: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 147: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 148: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 149: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 150: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 151: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 152: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 153: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 154: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 155: skep.control.v1.TrialRefusal
+	nil,                                     // 156: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 157: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 158: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 159: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 160: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 161: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 162: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 163: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 164: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 165: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 166: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 167: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 168: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 169: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 170: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 171: skep.model.v1.Node
+	(v1.Membership)(0),                      // 172: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 173: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 174: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 175: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 176: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 177: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 178: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 179: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 180: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 181: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 182: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 183: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 184: skep.model.v1.ServiceNames
+	(*ServiceStatus)(nil),                   // 185: skep.control.v1.ServiceStatus
+	(*v1.NetworkSpec)(nil),                  // 186: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 187: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 188: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 189: skep.model.v1.File
+	(*FileUser)(nil),                        // 190: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 191: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 192: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 193: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 194: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 195: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 196: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 197: skep.model.v1.JoinToken
+	(*TrialVersion)(nil),                    // 198: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 199: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 200: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 201: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 202: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 203: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 204: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 205: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 206: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 207: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 208: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 209: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 210: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 211: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 212: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 213: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 214: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 215: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 216: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 217: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 218: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 219: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 220: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 221: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 222: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 223: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 224: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 225: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 226: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 227: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 228: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 229: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 230: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 231: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 232: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 233: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 234: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 235: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 236: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 237: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 238: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 239: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 240: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 241: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 242: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 243: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 244: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 245: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 246: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 247: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 248: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 249: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 250: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 251: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 252: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 253: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 254: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 255: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 256: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 257: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 258: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 259: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 260: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 261: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 262: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 263: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 264: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 265: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 266: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 267: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 268: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 269: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 270: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 271: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 272: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 273: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 274: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 275: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 276: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 277: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 278: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 279: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 280: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 281: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 282: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 283: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 284: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 285: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 286: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 287: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 288: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 289: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 290: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 291: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 292: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 293: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 294: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 295: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 296: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 297: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 298: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 299: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 300: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 301: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 302: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	158, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	159, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	160, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	161, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	160, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	161, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	162, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	163, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	162, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	161, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	163, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	161, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	164, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	164, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	163, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	165, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	163, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	166, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	161, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	163, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	165, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	167, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	166, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	164, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	167, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	165, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	168, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	168, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	169, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	168, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	166, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	169, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	167, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	170, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	170, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	171, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	168, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	170, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	171, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	170, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	172, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	173, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	172, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	174, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	173, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	175, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	174, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	154, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	168, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	175, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	155, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	176, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	156, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	170, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	177, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	157, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	175, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	177, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	64,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	176, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	177, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	178, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	179, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	178, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	179, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	180, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	181, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
 	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
 	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
-	177, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
-	178, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
-	180, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	178, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	178, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	179, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	180, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	182, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	180, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	180, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	59,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	181, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	182, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	183, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	184, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
 	58,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
 	57,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
-	30,  // 69: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 70: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	56,  // 71: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	56,  // 72: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	177, // 73: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	178, // 74: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	179, // 75: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	54,  // 76: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	52,  // 77: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	183, // 78: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 79: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 80: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	184, // 81: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	184, // 82: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	185, // 83: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 84: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 85: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	186, // 86: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	187, // 87: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	186, // 88: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	187, // 89: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	185, // 90: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	185, // 91: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 92: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 93: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	186, // 94: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	187, // 95: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	186, // 96: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	187, // 97: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	185, // 98: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	179, // 99: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	188, // 100: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	189, // 101: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	178, // 102: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 103: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 104: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	98,  // 105: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 106: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	98,  // 107: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	104, // 108: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	106, // 109: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	156, // 110: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	190, // 111: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	191, // 112: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	107, // 113: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	192, // 114: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	193, // 115: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	107, // 116: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 117: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	190, // 118: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	190, // 119: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	107, // 120: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	107, // 121: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	107, // 122: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	191, // 123: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	168, // 124: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	157, // 125: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	194, // 126: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 127: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	194, // 128: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	194, // 129: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	139, // 130: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 131: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	145, // 132: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	147, // 133: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	148, // 134: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	150, // 135: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	68,  // 136: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	151, // 137: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 138: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	64,  // 139: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	66,  // 140: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	195, // 141: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	196, // 142: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	185, // 143: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	153, // 144: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 145: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 146: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 147: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 148: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 149: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 150: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 151: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 152: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 153: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 154: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 155: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 156: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 157: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	60,  // 158: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	62,  // 159: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	64,  // 160: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	197, // 161: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	198, // 162: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 163: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	149, // 164: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	66,  // 165: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	199, // 166: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	200, // 167: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	68,  // 168: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	70,  // 169: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	72,  // 170: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	74,  // 171: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	76,  // 172: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	78,  // 173: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	80,  // 174: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	82,  // 175: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	201, // 176: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	202, // 177: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	84,  // 178: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	203, // 179: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 180: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	204, // 181: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	205, // 182: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	206, // 183: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	207, // 184: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	208, // 185: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	209, // 186: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	210, // 187: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 188: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	211, // 189: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	212, // 190: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	213, // 191: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	214, // 192: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	86,  // 193: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	88,  // 194: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	90,  // 195: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	92,  // 196: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	215, // 197: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	94,  // 198: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	216, // 199: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	217, // 200: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	96,  // 201: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	218, // 202: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	219, // 203: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	220, // 204: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	221, // 205: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	222, // 206: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	99,  // 207: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	223, // 208: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	224, // 209: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	225, // 210: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	226, // 211: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	227, // 212: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	228, // 213: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	229, // 214: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	230, // 215: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	101, // 216: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	231, // 217: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	109, // 218: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	111, // 219: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	113, // 220: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	115, // 221: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	117, // 222: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	119, // 223: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	121, // 224: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	123, // 225: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	125, // 226: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	127, // 227: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	129, // 228: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	131, // 229: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	133, // 230: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	135, // 231: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	103, // 232: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	137, // 233: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	140, // 234: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	142, // 235: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	144, // 236: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 237: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 238: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 239: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 240: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 241: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	232, // 242: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	233, // 243: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	234, // 244: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	235, // 245: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	236, // 246: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	237, // 247: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	238, // 248: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	239, // 249: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	240, // 250: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	241, // 251: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	242, // 252: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	243, // 253: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	244, // 254: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	245, // 255: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	246, // 256: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	247, // 257: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	248, // 258: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 259: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 260: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 261: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 262: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 263: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 264: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 265: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 266: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 267: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 268: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 269: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 270: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 271: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	61,  // 272: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	63,  // 273: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	65,  // 274: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	249, // 275: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	250, // 276: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 277: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	152, // 278: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	67,  // 279: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	251, // 280: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	252, // 281: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	69,  // 282: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	71,  // 283: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	73,  // 284: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	75,  // 285: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	77,  // 286: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	79,  // 287: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	81,  // 288: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	83,  // 289: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	253, // 290: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	254, // 291: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	85,  // 292: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	255, // 293: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 294: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	256, // 295: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	257, // 296: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	258, // 297: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	259, // 298: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	260, // 299: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	261, // 300: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	262, // 301: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 302: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	263, // 303: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	264, // 304: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	265, // 305: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	266, // 306: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	87,  // 307: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	89,  // 308: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	91,  // 309: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	93,  // 310: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	267, // 311: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	95,  // 312: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	268, // 313: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	269, // 314: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	97,  // 315: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	270, // 316: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	271, // 317: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	272, // 318: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	273, // 319: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	274, // 320: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	100, // 321: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	275, // 322: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	276, // 323: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	277, // 324: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	278, // 325: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	279, // 326: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	280, // 327: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	281, // 328: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	282, // 329: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	102, // 330: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	283, // 331: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	110, // 332: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	112, // 333: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	114, // 334: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	116, // 335: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	118, // 336: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	120, // 337: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	122, // 338: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	124, // 339: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	126, // 340: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	128, // 341: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	130, // 342: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	132, // 343: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	134, // 344: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	136, // 345: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	105, // 346: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	138, // 347: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	141, // 348: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	143, // 349: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	146, // 350: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 351: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 352: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 353: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 354: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 355: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	284, // 356: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	285, // 357: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	286, // 358: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	287, // 359: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	288, // 360: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	289, // 361: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	290, // 362: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	108, // 363: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	291, // 364: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	292, // 365: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	293, // 366: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	294, // 367: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	295, // 368: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	296, // 369: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	297, // 370: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	298, // 371: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	299, // 372: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	259, // [259:373] is the sub-list for method output_type
-	145, // [145:259] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	185, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
+	30,  // 70: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 71: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	56,  // 72: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	56,  // 73: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	179, // 74: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	180, // 75: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	181, // 76: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 77: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	52,  // 78: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	186, // 79: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 80: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 81: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	187, // 82: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	187, // 83: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	188, // 84: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 85: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 86: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	189, // 87: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	190, // 88: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	189, // 89: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	190, // 90: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	188, // 91: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	188, // 92: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 93: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 94: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	189, // 95: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	190, // 96: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	189, // 97: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	190, // 98: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	188, // 99: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	181, // 100: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	191, // 101: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	192, // 102: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	180, // 103: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 104: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 105: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	98,  // 106: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 107: skep.control.v1.WatchServiceStatusResponse.service:type_name -> skep.control.v1.ServiceView
+	98,  // 108: skep.control.v1.WatchServiceStatusResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 109: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	98,  // 110: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	106, // 111: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	108, // 112: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	158, // 113: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	193, // 114: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	194, // 115: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	109, // 116: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	195, // 117: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	196, // 118: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	109, // 119: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 120: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	193, // 121: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	193, // 122: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	109, // 123: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	109, // 124: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	109, // 125: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	194, // 126: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	170, // 127: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	159, // 128: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	197, // 129: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 130: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	197, // 131: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	197, // 132: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	141, // 133: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 134: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	147, // 135: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	149, // 136: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	150, // 137: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	152, // 138: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	68,  // 139: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	153, // 140: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 141: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	64,  // 142: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	66,  // 143: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	198, // 144: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	199, // 145: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	188, // 146: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	155, // 147: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 148: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 149: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 150: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 151: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 152: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 153: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 154: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 155: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 156: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 157: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 158: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 159: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 160: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	60,  // 161: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	62,  // 162: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	64,  // 163: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	200, // 164: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	201, // 165: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 166: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	151, // 167: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	66,  // 168: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	202, // 169: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	203, // 170: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	68,  // 171: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	70,  // 172: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	72,  // 173: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	74,  // 174: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	76,  // 175: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	78,  // 176: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	80,  // 177: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	82,  // 178: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	204, // 179: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	205, // 180: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	84,  // 181: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	206, // 182: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 183: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	207, // 184: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	208, // 185: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	209, // 186: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	210, // 187: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	211, // 188: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	212, // 189: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	213, // 190: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 191: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	214, // 192: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	215, // 193: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	216, // 194: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	217, // 195: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	86,  // 196: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	88,  // 197: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	90,  // 198: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	92,  // 199: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	218, // 200: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	94,  // 201: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	219, // 202: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	220, // 203: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	96,  // 204: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	221, // 205: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	222, // 206: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	223, // 207: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	224, // 208: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	225, // 209: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	99,  // 210: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	226, // 211: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	227, // 212: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	228, // 213: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	229, // 214: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	230, // 215: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	231, // 216: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	232, // 217: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	233, // 218: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	101, // 219: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	102, // 220: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
+	234, // 221: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	111, // 222: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	113, // 223: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	115, // 224: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	117, // 225: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	119, // 226: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	121, // 227: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	123, // 228: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	125, // 229: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	127, // 230: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	129, // 231: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	131, // 232: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	133, // 233: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	135, // 234: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	137, // 235: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	105, // 236: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	139, // 237: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	142, // 238: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	144, // 239: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	146, // 240: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 241: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 242: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 243: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 244: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 245: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	235, // 246: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	236, // 247: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	237, // 248: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	238, // 249: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	239, // 250: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	240, // 251: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	241, // 252: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	242, // 253: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	243, // 254: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	244, // 255: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	245, // 256: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	246, // 257: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	247, // 258: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	248, // 259: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	249, // 260: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	250, // 261: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	251, // 262: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 263: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 264: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 265: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 266: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 267: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 268: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 269: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 270: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 271: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 272: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 273: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 274: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 275: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	61,  // 276: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	63,  // 277: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	65,  // 278: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	252, // 279: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	253, // 280: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 281: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	154, // 282: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	67,  // 283: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	254, // 284: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	255, // 285: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	69,  // 286: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	71,  // 287: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	73,  // 288: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	75,  // 289: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	77,  // 290: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	79,  // 291: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	81,  // 292: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	83,  // 293: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	256, // 294: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	257, // 295: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	85,  // 296: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	258, // 297: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 298: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	259, // 299: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	260, // 300: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	261, // 301: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	262, // 302: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	263, // 303: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	264, // 304: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	265, // 305: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 306: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	266, // 307: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	267, // 308: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	268, // 309: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	269, // 310: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	87,  // 311: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	89,  // 312: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	91,  // 313: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	93,  // 314: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	270, // 315: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	95,  // 316: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	271, // 317: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	272, // 318: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	97,  // 319: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	273, // 320: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	274, // 321: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	275, // 322: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	276, // 323: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	277, // 324: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	100, // 325: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	278, // 326: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	279, // 327: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	280, // 328: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	281, // 329: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	282, // 330: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	283, // 331: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	284, // 332: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	285, // 333: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	104, // 334: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	103, // 335: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
+	286, // 336: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	112, // 337: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	114, // 338: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	116, // 339: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	118, // 340: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	120, // 341: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	122, // 342: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	124, // 343: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	126, // 344: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	128, // 345: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	130, // 346: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	132, // 347: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	134, // 348: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	136, // 349: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	138, // 350: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	107, // 351: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	140, // 352: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	143, // 353: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	145, // 354: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	148, // 355: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 356: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 357: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 358: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 359: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 360: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	287, // 361: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	288, // 362: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	289, // 363: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	290, // 364: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	291, // 365: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	292, // 366: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	293, // 367: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	110, // 368: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	294, // 369: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	295, // 370: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	296, // 371: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	297, // 372: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	298, // 373: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	299, // 374: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	300, // 375: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	301, // 376: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	302, // 377: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	263, // [263:378] is the sub-list for method output_type
+	148, // [148:263] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11482,6 +11626,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
 	file_skep_control_v1_service_identity_proto_init()
+	file_skep_control_v1_service_status_proto_init()
 	file_skep_control_v1_stats_proto_init()
 	file_skep_control_v1_swarm_check_proto_init()
 	file_skep_control_v1_team_proto_init()
@@ -11489,8 +11634,8 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[101].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[148].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[103].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[150].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11504,7 +11649,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   156,
+			NumMessages:   158,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

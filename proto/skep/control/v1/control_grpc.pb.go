@@ -99,6 +99,7 @@ const (
 	Control_ListProcesses_FullMethodName           = "/skep.control.v1.Control/ListProcesses"
 	Control_WatchStats_FullMethodName              = "/skep.control.v1.Control/WatchStats"
 	Control_WatchService_FullMethodName            = "/skep.control.v1.Control/WatchService"
+	Control_WatchServiceStatus_FullMethodName      = "/skep.control.v1.Control/WatchServiceStatus"
 	Control_ReadServiceLogs_FullMethodName         = "/skep.control.v1.Control/ReadServiceLogs"
 	Control_CreateUser_FullMethodName              = "/skep.control.v1.Control/CreateUser"
 	Control_ListUsers_FullMethodName               = "/skep.control.v1.Control/ListUsers"
@@ -284,6 +285,8 @@ type ControlClient interface {
 	WatchStats(ctx context.Context, in *WatchStatsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchStatsResponse], error)
 	// Returns a service and its tasks, and sends every later change.
 	WatchService(ctx context.Context, in *WatchServiceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchServiceResponse], error)
+	// Returns the status of each of some services, and again after each change.
+	WatchServiceStatus(ctx context.Context, in *WatchServiceStatusRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchServiceStatusResponse], error)
 	// Returns the output of tasks from their nodes.
 	ReadServiceLogs(ctx context.Context, in *ReadServiceLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadServiceLogsResponse], error)
 	// Creates a user and issues the first certificate, for the public key in the request.
@@ -1144,9 +1147,28 @@ func (c *controlClient) WatchService(ctx context.Context, in *WatchServiceReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_WatchServiceClient = grpc.ServerStreamingClient[WatchServiceResponse]
 
+func (c *controlClient) WatchServiceStatus(ctx context.Context, in *WatchServiceStatusRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchServiceStatusResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_WatchServiceStatus_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchServiceStatusRequest, WatchServiceStatusResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_WatchServiceStatusClient = grpc.ServerStreamingClient[WatchServiceStatusResponse]
+
 func (c *controlClient) ReadServiceLogs(ctx context.Context, in *ReadServiceLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadServiceLogsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_ReadServiceLogs_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_ReadServiceLogs_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1305,7 +1327,7 @@ func (c *controlClient) RejectNode(ctx context.Context, in *RejectNodeRequest, o
 
 func (c *controlClient) WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_WatchEvents_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[10], Control_WatchEvents_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1354,7 +1376,7 @@ func (c *controlClient) ReserveUnlockKey(ctx context.Context, in *ReserveUnlockK
 
 func (c *controlClient) ReadAudit(ctx context.Context, in *ReadAuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadAuditResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[10], Control_ReadAudit_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[11], Control_ReadAudit_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1413,7 +1435,7 @@ func (c *controlClient) CondemnNode(ctx context.Context, in *CondemnNodeRequest,
 
 func (c *controlClient) WatchRoot(ctx context.Context, in *WatchRootRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchRootResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[11], Control_WatchRoot_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[12], Control_WatchRoot_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1741,6 +1763,8 @@ type ControlServer interface {
 	WatchStats(*WatchStatsRequest, grpc.ServerStreamingServer[WatchStatsResponse]) error
 	// Returns a service and its tasks, and sends every later change.
 	WatchService(*WatchServiceRequest, grpc.ServerStreamingServer[WatchServiceResponse]) error
+	// Returns the status of each of some services, and again after each change.
+	WatchServiceStatus(*WatchServiceStatusRequest, grpc.ServerStreamingServer[WatchServiceStatusResponse]) error
 	// Returns the output of tasks from their nodes.
 	ReadServiceLogs(*ReadServiceLogsRequest, grpc.ServerStreamingServer[ReadServiceLogsResponse]) error
 	// Creates a user and issues the first certificate, for the public key in the request.
@@ -2048,6 +2072,9 @@ func (UnimplementedControlServer) WatchStats(*WatchStatsRequest, grpc.ServerStre
 }
 func (UnimplementedControlServer) WatchService(*WatchServiceRequest, grpc.ServerStreamingServer[WatchServiceResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchService not implemented")
+}
+func (UnimplementedControlServer) WatchServiceStatus(*WatchServiceStatusRequest, grpc.ServerStreamingServer[WatchServiceStatusResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchServiceStatus not implemented")
 }
 func (UnimplementedControlServer) ReadServiceLogs(*ReadServiceLogsRequest, grpc.ServerStreamingServer[ReadServiceLogsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReadServiceLogs not implemented")
@@ -3420,6 +3447,17 @@ func _Control_WatchService_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_WatchServiceServer = grpc.ServerStreamingServer[WatchServiceResponse]
 
+func _Control_WatchServiceStatus_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchServiceStatusRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ControlServer).WatchServiceStatus(m, &grpc.GenericServerStream[WatchServiceStatusRequest, WatchServiceStatusResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_WatchServiceStatusServer = grpc.ServerStreamingServer[WatchServiceStatusResponse]
+
 func _Control_ReadServiceLogs_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ReadServiceLogsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -4607,6 +4645,11 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchService",
 			Handler:       _Control_WatchService_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchServiceStatus",
+			Handler:       _Control_WatchServiceStatus_Handler,
 			ServerStreams: true,
 		},
 		{

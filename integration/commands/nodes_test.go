@@ -1,0 +1,100 @@
+package commands
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/store"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// stepTime is the time that a node takes for each step of a task. A program that ends does so after runTime.
+const stepTime, runTime = 100 * time.Millisecond, time.Second
+
+// runNodes reports the states of the tasks on all ready nodes, until ctx ends.
+func (s *swarm) runNodes(ctx context.Context) {
+	steps := time.NewTicker(stepTime)
+	defer steps.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-steps.C:
+		}
+		snap := s.Snapshot()
+		for t := range snap.Tasks() {
+			if t.Terminal() || !isReady(snap, t.Node) {
+				continue
+			}
+			if status := nextStatus(snap, t); status != nil {
+				if s.advanceLog(); len(t.Volumes) > 0 {
+					s.powerOn(t.Node[15]) // it lists its volumes
+				}
+				// The planner may have deleted the task since.
+				_ = s.Raft.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: t.ID.Bytes(), Node: t.Node.Bytes(), Status: status}}})
+			}
+		}
+	}
+}
+
+func isReady(snap *store.Snapshot, node id.ID) bool {
+	return snap.Node(node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
+}
+
+// nextStatus returns what the node of t reports now, or nil. The arguments of a task are its program:
+//
+//	missing    its image does not exist
+//	hang       it never becomes healthy
+//	loopback   it answers its probe only on loopback
+//	sick       it fails its health check after a second, and keeps running
+//	complete   it exits with 0 after a second
+//	crash      it exits with 1 after a second
+//	crash-on-3 it crashes on dev03
+//
+// Each other program runs until it is stopped.
+func nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
+	container := snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer()
+	does := func(word string) bool { return slices.Contains(container.GetArgs(), word) }
+	switch {
+	case t.Desired > taskstate.Running:
+		return &modelv1.TaskStatus{State: taskstate.Shutdown}
+	case does("missing"):
+		return &modelv1.TaskStatus{State: taskstate.Rejected, Error: phrase.MissingImage(container.GetImage(), "docker.io").Error()}
+	case t.Observed < taskstate.Ready:
+		return &modelv1.TaskStatus{State: taskstate.Ready}
+	case t.Desired == taskstate.Ready:
+	case t.Observed == taskstate.Ready:
+		return &modelv1.TaskStatus{State: taskstate.Starting}
+	case does("hang"):
+	case t.Observed == taskstate.Starting && does("loopback"):
+		return &modelv1.TaskStatus{State: taskstate.Running, ProbeAnswer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}
+	case t.Observed == taskstate.Starting:
+		return &modelv1.TaskStatus{State: taskstate.Running}
+	case snap.Now().UnixNano()-t.RanAt < int64(runTime):
+	case does("sick") && t.Readiness() == nil:
+		return &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true, Reason: "unhealthy: lags"}}
+	case does("complete"):
+		return &modelv1.TaskStatus{State: taskstate.Complete, ExitCode: new(int32(0))}
+	case does("crash"), does("crash-on-3") && t.Node[15] == 3:
+		return &modelv1.TaskStatus{State: taskstate.Failed, Error: phrase.NonZeroExit(1), ExitCode: new(int32(1))}
+	}
+	return nil
+}
+
+// answerAsNode answers the questions of the manager as a node without faults and without earlier data.
+func (s *swarm) answerAsNode(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
+	if !isReady(s.Snapshot(), node) {
+		return rpc.Errorf(errdefs.ErrFailedPrecondition, "node dev%02d is down: no heartbeat", node[15])
+	}
+	return nil
+}
