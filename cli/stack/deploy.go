@@ -111,14 +111,14 @@ func (a action) diffLines() []string {
 	if a.object == "" {
 		return nil
 	}
-	lines := []string{a.sign + " " + a.object}
+	lines := []string{a.sign + " " + quoteControls(a.object)}
 	for _, x := range a.differences {
 		if !strings.Contains(x.name, stackLabel) {
 			lines = append(lines, "    "+x.String())
 		}
 	}
 	for _, note := range a.notes {
-		lines = append(lines, "    ! "+note)
+		lines = append(lines, "    ! "+quoteControls(note))
 	}
 	return lines
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -255,17 +256,27 @@ type difference struct{ sign, name, before, after string }
 // String formats the difference for people. It does not contain the values of environment variables, because
 // these are often passwords.
 func (d difference) String() string {
-	values := d.before + " -> " + d.after
+	name, before, after := quoteControls(d.name), quoteControls(d.before), quoteControls(d.after)
+	values := before + " -> " + after
 	switch d.sign {
 	case "+":
-		values = d.after
+		values = after
 	case "-":
-		values = d.before
+		values = before
 	}
 	if strings.HasPrefix(d.name, "environment.") {
-		return d.sign + " " + d.name
+		return d.sign + " " + name
 	}
-	return d.sign + " " + d.name + ": " + values
+	return d.sign + " " + name + ": " + values
+}
+
+// quoteControls quotes a text that has a character which is not visible, such as a line break or the start of an escape
+// sequence. The logs of pipelines interpret these, although they are no terminal.
+func quoteControls(text string) string {
+	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsGraphic(r) }) {
+		return strconv.Quote(text)
+	}
+	return text
 }
 
 // with returns all settings of s and others.
