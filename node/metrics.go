@@ -74,7 +74,8 @@ func (n *Node) condition() metrics.Condition {
 		return c
 	}
 	v := life.snapshot()
-	c.Session = life.agent.Status().Session.Manager != nil
+	agent := life.agent.Status()
+	c.Session, c.RunsTasks = agent.Session.Manager != nil, agent.Running > 0
 	c.Member = v.manager != nil || life.isManager()
 	if v.manager == nil {
 		return c

@@ -16,6 +16,8 @@ type Condition struct {
 	State, Fault string
 	// Session is true while the node has a session with a manager.
 	Session bool
+	// RunsTasks is true if a task runs on the node.
+	RunsTasks bool
 	// Member is true if the node is a manager or becomes one.
 	Member bool
 	// The other fields describe the manager while it runs. Leader is true if the leader
@@ -58,12 +60,19 @@ func (c Condition) ready() []Check {
 	out := []Check{
 		check("swarm", c.State != "inactive", `this node is not part of a swarm: "ctl swarm init" or "ctl swarm join"`),
 		check("node", c.Fault == "" && c.State != "error", orDefault(c.Fault, "the node cannot start, see its log")),
-		check("session", c.Session, "no manager serves this node's session; its tasks continue to run"),
+		check("session", c.Session, c.noSession()),
 	}
 	if c.Member {
 		out = append(out, check("quorum", c.Running && c.InContact, c.noQuorum()))
 	}
 	return out
+}
+
+func (c Condition) noSession() string {
+	if c.RunsTasks {
+		return "no manager serves this node's session; its tasks continue to run"
+	}
+	return "no manager serves this node's session"
 }
 
 func (c Condition) noQuorum() string {

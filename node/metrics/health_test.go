@@ -44,6 +44,17 @@ func TestReadyReportsFailedCheck(t *testing.T) {
 	}
 }
 
+func TestReadySaysThatTasksContinueOnlyIfSomeRun(t *testing.T) {
+	t.Parallel()
+	for _, runs := range []bool{false, true} {
+		for _, check := range (Condition{State: "active", RunsTasks: runs}).ready() {
+			if check.Name == "session" && strings.Contains(check.Why, "continue to run") != runs {
+				t.Errorf("tasks run: %v, but the reason is %q", runs, check.Why)
+			}
+		}
+	}
+}
+
 func TestStuckRaftLoopFailsLiveness(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
