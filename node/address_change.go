@@ -98,7 +98,7 @@ func (mem *member) updateAddress(ctx context.Context) {
 			addr, slog.Any("err", mem.addressErr))
 	case mem.addressErr == nil && was != nil:
 		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the address of this node is back", addr)
-		mem.addressIsBackLocked()
+		mem.observeLocked(addressReturned{mem.me.Settings.Advertise})
 	}
 }
 

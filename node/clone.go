@@ -1,12 +1,9 @@
 package node
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -32,75 +29,71 @@ const (
 // errOriginalAnswers ends a manager that has started although its machine is a clone.
 var errOriginalAnswers = errors.New("this manager already runs on another machine")
 
-// A cloneSuspicion says why this machine may be a clone of another one. Until the managers accept such a machine, it
-// starts no task and does not restore its network, which has the WireGuard key and the floating addresses of the original.
-// The zero value means that there is no suspicion.
-type cloneSuspicion struct {
-	// Address is the advertised address of the node when the suspicion began.
-	Address string `json:"address"`
-	// Refusal is the reason for which the managers have refused this machine as a clone. If it is empty, the machine has only
-	// started without Address.
-	Refusal string `json:"refusal,omitempty"`
-	// RefusedBoot is the boot id that the managers have refused. After a reboot, they decide again.
-	RefusedBoot []byte `json:"refused_boot,omitempty"`
-
-	// refusedNow is true if RefusedBoot is the current boot.
-	refusedNow bool
-	// originalAnswers is true while the manager of this node runs on another machine at Address.
-	originalAnswers bool
-	// selfAcceptedAt is the time at which this machine, as the only manager, has accepted itself. It is zero before that.
-	selfAcceptedAt time.Time
-	// restoreNetwork restores the network from the journal. It is nil if nothing was withheld.
-	restoreNetwork func()
-}
-
-func (s cloneSuspicion) exists() bool { return s.Address != "" }
-
-// proof returns why this machine is certainly a clone, or "".
-func (s cloneSuspicion) proof() string {
-	switch {
-	case s.refusedNow:
-		return s.Refusal
-	case s.originalAnswers:
-		return fmt.Sprintf(`two machines use this node's identity: its manager already runs at %s, so this machine is a clone; `+
-			`shut it down, or run "ctl swarm leave --force" here`, s.Address)
-	}
-	return ""
-}
-
-// renewalObstacle returns why this machine must not request a certificate, or "". The new certificate of a clone would
-// supersede that of the original. A suspicion alone does not stop the only manager, which asks only itself, or a node that
-// needs a new certificate before it can get a session.
-func (s cloneSuspicion) renewalObstacle(alone, expired bool) string {
-	if proof := s.proof(); proof != "" || !s.exists() || alone || expired {
-		return proof
-	}
-	return "this machine may be a clone, and the managers have not accepted it yet"
-}
-
 // suspectClone sets the suspicion with which a membership starts. It must run before the address of the node is updated.
 func (mem *member) suspectClone(ctx context.Context) {
 	n, settings := mem.node, mem.me.Settings
 	lacks := func(address string) bool { return interfaceOf(n.addresses(), endpoint{advertise: address}) == "" }
-	var stored cloneSuspicion
-	if data, err := durable.ReadFile(n.state, suspicionFile); err == nil && json.Unmarshal(data, &stored) != nil {
-		stored = cloneSuspicion{}
+	data, err := durable.ReadFile(n.state, suspicionFile)
+	stored, err := parseSuspicion(data, err, settings.Advertise)
+	if err != nil {
+		n.cfg.Log.LogAttrs(ctx, slog.LevelError, "reading why this machine may be a clone failed, so the suspicion stays",
+			slog.String("file", suspicionFile), slog.Any("err", err))
 	}
-	switch {
-	case stored.exists() && (stored.Refusal != "" || lacks(stored.Address)):
-		stored.refusedNow = bytes.Equal(stored.RefusedBoot, n.boot)
-		mem.suspicion = stored
-	case settings.Interface != "" && lacks(settings.Advertise):
-		mem.suspicion = cloneSuspicion{Address: settings.Advertise}
+	var do cloneActions
+	mem.suspicion, do = stored.after(membershipStarted{
+		boot: n.boot, advertise: settings.Advertise,
+		lostAdvertised: settings.Interface != "" && lacks(settings.Advertise), lacksSuspected: stored.exists() && lacks(stored.Address),
+	})
+	if do.save { // at once, because the identity is about to get the new address
 		n.saveSuspicion(mem.suspicion)
-	default:
-		if stored.exists() {
-			n.saveSuspicion(cloneSuspicion{})
-		}
-		return
 	}
-	n.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "this machine may be a clone, so its tasks and networks wait until the managers accept it",
-		slog.String("was", mem.suspicion.Address))
+	if mem.suspicion.exists() {
+		n.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "this machine may be a clone, so its tasks and networks wait until the managers accept it",
+			slog.String("was", mem.suspicion.Address))
+	}
+}
+
+// observe changes the suspicion after an event, and acts on the change. It does not wait for the disk.
+func (mem *member) observe(e cloneEvent) {
+	mem.mu.Lock()
+	do, s := mem.observeLocked(e), mem.suspicion
+	mem.mu.Unlock()
+	if do.warnRefused {
+		mem.node.cfg.Log.Warn("the managers refuse this machine as a clone", "reason", s.Refusal)
+	}
+	if do.warnOriginal {
+		mem.node.cfg.Log.Warn("this machine is a clone of a running manager, so its manager does not run", "original", s.Address)
+	}
+}
+
+// observeLocked is observe for a caller that holds mem.mu, and leaves the warnings to that caller. The network only notes its
+// new state in memory. That happens under the mutex, so that a restore cannot overtake a later refusal.
+func (mem *member) observeLocked(e cloneEvent) (do cloneActions) {
+	mem.suspicion, do = mem.suspicion.after(e)
+	if do.restore != nil {
+		mem.network.Restore(do.restore.state, do.restore.index)
+	}
+	if do.dropNetwork {
+		mem.network.SetState(nil, 0)
+	}
+	if do.save {
+		wait.Notify(mem.unsavedSuspicion)
+	}
+	return do
+}
+
+// keepSuspicionSaved writes the newest suspicion after each change, until stop is closed and no change is left.
+func (mem *member) keepSuspicionSaved(stop <-chan struct{}) {
+	for {
+		select {
+		case <-mem.unsavedSuspicion:
+			mem.node.saveSuspicion(mem.currentSuspicion())
+		case <-stop:
+			if len(mem.unsavedSuspicion) == 0 {
+				return
+			}
+		}
+	}
 }
 
 // saveSuspicion stores s, or removes the file if there is no suspicion. A full disk must not stop the node, so it only logs an error.
@@ -124,69 +117,28 @@ func (mem *member) currentSuspicion() cloneSuspicion {
 	return mem.suspicion
 }
 
-// restoreNetwork passes the journal's copy of the network state on, unless this machine may be a clone. If the router
-// exists, only the daemon has restarted, and running containers need their network.
+// restoreNetwork passes the journal's copy of the network state on, unless this machine may be a clone.
 func (mem *member) restoreNetwork(state *dispatchv1.NetworkState, index uint64) {
-	restore, running := func() { mem.network.Restore(state, index) }, mem.network.HasRouter()
-	mem.mu.Lock()
-	defer mem.mu.Unlock()
-	if mem.suspicion.Refusal != "" || mem.suspicion.exists() && !running {
-		mem.suspicion.restoreNetwork = restore
-		return
-	}
-	restore()
+	mem.observe(journalRead{network: &networkCopy{state, index}, hasRouter: mem.network.HasRouter()})
 }
 
-// addressIsBackLocked ends a suspicion whose only reason was that the address came late. The caller holds mem.mu.
-func (mem *member) addressIsBackLocked() {
-	if s := mem.suspicion; s.Address == mem.me.Settings.Advertise && s.Refusal == "" {
-		mem.endSuspicionLocked()
-		if s.restoreNetwork != nil {
-			s.restoreNetwork()
-		}
-	}
-}
-
-// onAccepted ends the suspicion, because a manager has given this machine a session. The only manager accepts itself even
-// if it is a clone, so watchOriginal ends its suspicion. That can begin only when the machine has an address.
+// onAccepted records that a manager has given this machine a session.
 func (mem *member) onAccepted() {
-	if !mem.currentSuspicion().exists() {
-		return
-	}
-	alone := !mem.hasOthers()
-	mem.mu.Lock()
-	defer mem.mu.Unlock()
-	switch s := mem.suspicion; {
-	case !alone:
-		mem.endSuspicionLocked()
-	case s.exists() && mem.addressErr == nil && !s.originalAnswers && s.selfAcceptedAt.IsZero():
-		mem.suspicion = cloneSuspicion{Address: s.Address, selfAcceptedAt: time.Now()}
-		mem.node.saveSuspicion(mem.suspicion)
+	if mem.currentSuspicion().exists() {
+		mem.observe(sessionAccepted{at: time.Now(), alone: !mem.hasOthers(), hasAddress: mem.snapshot().addressErr == nil})
 	}
 }
 
-func (mem *member) endSuspicionLocked() {
-	mem.suspicion = cloneSuspicion{}
-	mem.node.saveSuspicion(mem.suspicion)
-}
-
-// onRefusedAsClone takes the network down. It is up if nothing has suggested that this machine is a clone.
+// onRefusedAsClone records that a manager knows another machine with the identity of this node.
 func (mem *member) onRefusedAsClone(reason string) {
-	mem.mu.Lock()
-	defer mem.mu.Unlock()
-	mem.network.SetState(nil, 0)
-	if s := &mem.suspicion; !s.refusedNow {
-		mem.node.cfg.Log.Warn("the managers refuse this machine as a clone", "reason", reason)
-		s.Address, s.Refusal, s.RefusedBoot, s.refusedNow = cmp.Or(s.Address, mem.me.Settings.Advertise), reason, mem.node.boot, true
-		mem.node.saveSuspicion(*s)
-	}
+	mem.observe(sessionRefused{reason: reason, advertise: mem.advertised(), boot: mem.node.boot})
 }
 
 // waitWhileOriginalAnswers keeps the manager of a clone from starting. The other managers would refuse it, but the clone of
 // the only manager would lead a second swarm with the same keys. The function returns when ctx ends, when the managers
 // accept this machine, or when the original has never answered or not for a long time.
 func (mem *member) waitWhileOriginalAnswers(ctx context.Context) {
-	defer mem.setOriginalAnswers(ctx, false)
+	defer mem.observe(waitEnded{})
 	var answeredAt time.Time
 	if mem.currentSuspicion().proof() != "" { // the original has answered before, and may be restarting now
 		answeredAt = time.Now()
@@ -194,7 +146,7 @@ func (mem *member) waitWhileOriginalAnswers(ctx context.Context) {
 	for s := mem.currentSuspicion(); s.exists(); s = mem.currentSuspicion() {
 		if mem.answersAt(ctx, s.Address) {
 			answeredAt = time.Now()
-			mem.setOriginalAnswers(ctx, true)
+			mem.observe(originalAnswered{})
 		} else if answeredAt.IsZero() || time.Since(answeredAt) >= clusterspec.CloneWait {
 			return
 		}
@@ -209,13 +161,8 @@ func (mem *member) waitWhileOriginalAnswers(ctx context.Context) {
 // the only manager has accepted itself.
 func (mem *member) watchOriginal(ctx context.Context) error {
 	for mem.currentSuspicion().exists() && wait.Sleep(ctx, originalWatchInterval) {
-		switch s := mem.currentSuspicion(); {
-		case s.selfAcceptedAt.IsZero():
-		case time.Since(s.selfAcceptedAt) >= clusterspec.CloneWait:
-			mem.mu.Lock()
-			mem.endSuspicionLocked()
-			mem.mu.Unlock()
-		case mem.answersAt(ctx, s.Address) && !mem.isReachedAt(s.Address):
+		mem.observe(timePassed{time.Now()})
+		if s := mem.currentSuspicion(); !s.selfAcceptedAt.IsZero() && mem.answersAt(ctx, s.Address) && !mem.isReachedAt(s.Address) {
 			return errOriginalAnswers
 		}
 	}
@@ -229,39 +176,19 @@ func (mem *member) confirmOriginal(ctx context.Context) {
 	address := mem.currentSuspicion().Address
 	for range attempts {
 		if mem.answersAt(ctx, address) {
-			mem.setOriginalAnswers(ctx, true)
+			mem.observe(originalAnswered{})
 			return
 		}
 		if !wait.Sleep(ctx, originalInterval) {
 			return
 		}
 	}
-	mem.mu.Lock()
-	defer mem.mu.Unlock()
-	if mem.suspicion.Refusal == "" {
-		mem.endSuspicionLocked()
-	}
+	mem.observe(originalDisproved{})
 }
 
 // isReachedAt reports whether an address leads to this machine, whose own manager then answers there.
 func (mem *member) isReachedAt(address string) bool {
 	return address == mem.advertised() || interfaceOf(mem.node.addresses(), endpoint{advertise: address}) != ""
-}
-
-// setOriginalAnswers also takes the network down if the original answers. The manager of this machine may have started it.
-func (mem *member) setOriginalAnswers(ctx context.Context, answers bool) {
-	mem.mu.Lock()
-	defer mem.mu.Unlock()
-	s := &mem.suspicion
-	if !answers || !s.exists() {
-		s.originalAnswers = false
-		return
-	}
-	if !s.originalAnswers {
-		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this machine is a clone of a running manager, so its manager does not run", slog.String("original", s.Address))
-	}
-	s.originalAnswers, s.selfAcceptedAt = true, time.Time{}
-	mem.network.SetState(nil, 0)
 }
 
 // answersAt reports whether a manager with the identity of this node answers at an address. The TLS handshake proves the identity.

@@ -84,6 +84,8 @@ type member struct {
 
 	// clockChecks holds a manager whose certificate has expired by this host's clock.
 	clockChecks chan *cav1.Manager // capacity 1: the clock of one manager is enough
+	// unsavedSuspicion has an element while suspicionFile is out of date.
+	unsavedSuspicion chan struct{} // capacity 1: only the newest suspicion is written
 }
 
 // newMember creates the components of a membership. It does not start them.
@@ -97,6 +99,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	mem := &member{
 		node: n, identity: cred.Identity, me: me, changed: make(chan struct{}), clockChecks: make(chan *cav1.Manager, 1),
 		farewell: modelv1.Farewell_FAREWELL_RESTARTING, mover: volume.NewMover(n.volumes, n.holder, volume.MovePort),
+		unsavedSuspicion: make(chan struct{}, 1),
 	}
 	if n.cfg.Environment != nil {
 		mem.mover.UseNetwork(moveNetwork{mem})
@@ -167,6 +170,11 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 // Containers continue to run.
 func (mem *member) run(ctx context.Context) error {
 	defer mem.runtime.Close() //nolint:errcheck // closing a containerd client loses no data
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	stopped := make(chan struct{}) // closed when nothing can change the suspicion any more
+	defer close(stopped)
+	saving.Go(func() { mem.keepSuspicionSaved(stopped) })
 	agentCtx, stopAgent := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAgent()
 	g, ctx := errgroup.WithContext(ctx)
