@@ -89,6 +89,12 @@ groups:
         for: 1m
         annotations:
           summary: "Clients cannot reach the service {{ $labels.service }}, because its published port answers only on loopback. The command ctl explain shows the tasks."
+      - alert: SkepTaskOutOfMemory
+        # Not "increase": it misses the kills before the first scrape of a task. So a task without earlier samples counts from 0.
+        # The earlier samples come from an hour, so that a restart of the daemon does not make old kills look new.
+        expr: sum by (service) (max_over_time(skep_task_oom_kills_total[15m]) - (max_over_time(skep_task_oom_kills_total[1h] offset 15m) or 0 * max_over_time(skep_task_oom_kills_total[15m]))) > 0
+        annotations:
+          summary: "Processes of the service {{ $labels.service }} that the kernel has killed for lack of memory in the last 15 minutes: {{ $value }}. The command ctl explain shows the tasks."
       - alert: SkepFloatingAddressFails
         # A manager without a leader reports old holders. A handover takes seconds, which "for" covers.
         expr: max by (address) (skep_cluster_floating_address_failing and on (job, instance) skep_raft_has_leader == 1)

@@ -249,3 +249,22 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="SkepCanaryWaits",service="web"}', value: 1}
+
+  - name: the kernel kills processes, also before the first scrape of a task and in a task that ends afterwards
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="first",task="a"}', values: 0x58 1x3}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="born",task="b"}', values: _x60 1x2}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="again",task="c"}', values: 3x55 4x6}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="ended",task="d"}', values: 0x50 1 stale}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="never",task="e"}', values: _x55 0x7}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="a",service="long-ago",task="f"}', values: 0x30 2x31}
+      - {series: 'skep_task_oom_kills_total{job="skep",instance="b",service="daemon-restarted",task="g"}', values: 2x35 stale _x12 2x13}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepTaskOutOfMemory",service="first"}', value: 1}
+          - {labels: '{alertname="SkepTaskOutOfMemory",service="born"}', value: 1}
+          - {labels: '{alertname="SkepTaskOutOfMemory",service="again"}', value: 1}
+          - {labels: '{alertname="SkepTaskOutOfMemory",service="ended"}', value: 1}

@@ -63,7 +63,7 @@ func (s *Server) WatchUsage(ctx context.Context, asked *controlv1.NodeStatsReque
 				continue
 			}
 			if u, err := rt.Usage(task); err == nil { // otherwise it has just ended
-				m.Tasks = append(m.Tasks, taskUsage(task, time.Since(boot), u))
+				m.Tasks = append(m.Tasks, taskUsage(task, boot, u))
 			}
 		}
 		if err := send(m); err != nil {
@@ -100,9 +100,14 @@ func bootTime() (time.Time, error) {
 	return time.Now().Add(-time.Duration(since.Nano())), nil
 }
 
-func taskUsage(task id.ID, at time.Duration, u exec.Usage) *controlv1.TaskUsage {
-	return &controlv1.TaskUsage{
-		Task: task.Bytes(), At: int64(at), Cpu: uint64(u.CPU), Memory: u.Memory, MemoryLimit: u.MemoryLimit,
+func taskUsage(task id.ID, boot time.Time, u exec.Usage) *controlv1.TaskUsage {
+	m := &controlv1.TaskUsage{
+		Task: task.Bytes(), At: int64(time.Since(boot)), Cpu: uint64(u.CPU), Memory: u.Memory, MemoryLimit: u.MemoryLimit,
 		Received: u.Received, Sent: u.Sent, Read: u.Read, Written: u.Written, Processes: u.Processes,
+		OomKills: u.OOMKills, CpuObserved: int64(u.Shortage.Observed), CpuLimited: int64(u.Shortage.Limited),
 	}
+	if at := u.Shortage.LastOOMKill; !at.IsZero() {
+		m.LastOomKillAt = int64(at.Sub(boot))
+	}
+	return m
 }

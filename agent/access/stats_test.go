@@ -39,3 +39,17 @@ func TestTheSecondValueFollowsAfterASecondAndLaterOnesAfterTheInterval(t *testin
 		})
 	}
 }
+
+func TestTheTimeOfAKillIsSentByTheClockOfTheSample(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		boot := time.Now().Add(-time.Hour)
+		shortage := exec.Shortage{LastOOMKill: time.Now().Add(-time.Minute), Observed: 5, Limited: 3}
+		m := taskUsage(id.New(), boot, exec.Usage{OOMKills: 2, Shortage: shortage})
+		if age := time.Duration(m.GetAt() - m.GetLastOomKillAt()); age != time.Minute || m.GetOomKills() != 2 || m.GetCpuObserved() != 5 || m.GetCpuLimited() != 3 {
+			t.Errorf("got %v, want 2 kills, the last one a minute ago, and 3 ns of 5 at the limit", m)
+		}
+		if m := taskUsage(id.New(), boot, exec.Usage{OOMKills: 2}); m.GetLastOomKillAt() != 0 {
+			t.Errorf("got %v, want no time for kills of unknown age", m)
+		}
+	})
+}

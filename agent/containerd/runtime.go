@@ -167,6 +167,7 @@ type Runtime struct {
 	copies     sync.Map         // by the name of a team: a channel with an element for each running copy
 	launches   fairSlots
 	started    broadcaster
+	shortages  shortages
 	detached   sync.WaitGroup // of the goroutines that wait for detached processes
 	devices    *devices.Offers
 	discardLog *log.Entry
@@ -236,6 +237,7 @@ func (r *Runtime) Close() error {
 
 // Run ends the programs that users ran through a former daemon, and frees the files of its loads. It enforces the size limit of the
 // tasks' logs, the limits of all teams and the usage limit of the image disk, and deletes the snapshots of ended tasks, until ctx ends.
+// It also notes when containers lack memory or CPU time.
 func (r *Runtime) Run(ctx context.Context) error {
 	var cleanup sync.WaitGroup
 	defer cleanup.Wait()
@@ -244,6 +246,7 @@ func (r *Runtime) Run(ctx context.Context) error {
 	cleanup.Go(func() { r.refreshProfile(ctx) })
 	cleanup.Go(func() { r.keepSweepingSnapshots(ctx) })
 	cleanup.Go(func() { r.watchSnapshotDisks(ctx) })
+	cleanup.Go(func() { r.watchShortages(ctx) })
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
 	for {

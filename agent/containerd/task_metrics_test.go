@@ -110,12 +110,35 @@ echo used; exec busybox sleep 600`))
 		"disk_read_bytes_total":        {0, 64 * megabyte},
 		"disk_written_bytes_total":     written,
 		"processes":                    {1, 1},
+		"oom_kills_total":              {0, 0},
+		"cpu_throttled_seconds_total":  {0, 0},
 	} {
 		if value, exists := got[name]; !exists || value < between[0] || value > between[1] {
 			t.Errorf("skep_task_%s is %v, want %v to %v", name, value, between[0], between[1])
 		}
 	}
-	if len(got) != 8 {
-		t.Errorf("metrics %v, want 8", got)
+	if len(got) != 10 {
+		t.Errorf("metrics %v, want 10", got)
+	}
+}
+
+func TestARunningContainerShowsItsKilledChildAndItsThrottling(t *testing.T) {
+	th := newTestHost(t)
+	template := shell("(x=0123456789abcdef; while :; do x=$x$x; done); echo child $?; while :; do :; done")
+	template.Limits = &modelv1.Limits{MemoryBytes: 16 << 20, NanoCpus: 50e6}
+	spec, _ := th.start(template)
+	var usage agentexec.Usage
+	th.eventually("the child is killed, and the loop has been at its CPU limit for a second", func() bool {
+		var err error
+		usage, err = th.runtime.Usage(spec.Task)
+		th.must(err)
+		return strings.Contains(th.printed(spec), "child 137") && usage.Shortage.Limited >= time.Second
+	})
+	if s := usage.Shortage; s.Limited > s.Observed+s.Observed/4 {
+		t.Errorf("at the limit for %v of %v", s.Limited, s.Observed)
+	}
+	got := th.taskMetrics(spec)
+	if kills, throttled := got["oom_kills_total"], got["cpu_throttled_seconds_total"]; kills != 1 || throttled < 0.1 || throttled > 600 {
+		t.Errorf("%v kills and %v s of throttling, want 1 kill and some seconds", kills, throttled)
 	}
 }

@@ -19,10 +19,12 @@ import (
 // Usage returns what the container of a task uses. It returns [exec.ErrGone] if no process of the
 // container runs. It does not ask containerd.
 func (r *Runtime) Usage(task id.ID) (exec.Usage, error) {
-	u, pid, err := readUsage(cgroupRoot, r.cgroup(task))
+	group := r.cgroup(task)
+	u, pid, err := readUsage(cgroupRoot, group)
 	if err != nil {
 		return exec.Usage{}, fmt.Errorf("read the usage of container %s: %w", task, err)
 	}
+	u.Shortage = r.shortages.add(task, readShortage(cgroupRoot, group, time.Now()))
 	var host unix.Sysinfo_t
 	if err := unix.Sysinfo(&host); err == nil {
 		total := host.Totalram * uint64(host.Unit)
@@ -69,6 +71,9 @@ func readUsage(root, group string) (u exec.Usage, pid int, err error) {
 	u.MemoryLimit = number(at("memory", files.memoryLimit))
 	u.Processes = number(at("pids", "pids.current"))
 	u.Read, u.Written = files.blocks(at)
+	u.OOMKills = uint64(oomKills(root, group))
+	throttled, _ := counter(at("cpu", "cpu.stat"), files.throttled)
+	u.Throttled = time.Duration(throttled) * files.throttledUnit
 	return u, pid, nil
 }
 
@@ -81,14 +86,17 @@ type cgroupFiles struct {
 	memory, memoryLimit, inactive string
 	weight                        string // of a cgroup for CPU time, beside the others of its parent
 	defaultWeight, maxWeight      uint64
+	throttled                     string // in cpu.stat
+	throttledUnit                 time.Duration
 	cpu                           func(cgroupPath) time.Duration
 	blocks                        func(cgroupPath) (read, written uint64)
 }
 
 var cgroupV1 = cgroupFiles{
-	dirs:   map[string]string{"cpuacct": "cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio"},
+	dirs:   map[string]string{"cpu": "cpu", "cpuacct": "cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio"},
 	memory: "memory.usage_in_bytes", memoryLimit: "memory.limit_in_bytes", inactive: "total_inactive_file",
 	weight: "cpu.shares", defaultWeight: 1024, maxWeight: 1 << 18,
+	throttled: "throttled_time", throttledUnit: time.Nanosecond,
 	cpu: func(at cgroupPath) time.Duration { return time.Duration(number(at("cpuacct", "cpuacct.usage"))) },
 	blocks: func(at cgroupPath) (read, written uint64) {
 		text, err := os.ReadFile(at("blkio", "blkio.throttle.io_service_bytes_recursive"))
@@ -102,6 +110,7 @@ var cgroupV1 = cgroupFiles{
 var cgroupV2 = cgroupFiles{
 	memory: "memory.current", memoryLimit: "memory.max", inactive: "inactive_file",
 	weight: "cpu.weight", defaultWeight: 100, maxWeight: 10_000,
+	throttled: "throttled_usec", throttledUnit: time.Microsecond,
 	cpu: func(at cgroupPath) time.Duration {
 		used, _ := counter(at("cpu", "cpu.stat"), "usage_usec")
 		return time.Duration(used) * time.Microsecond

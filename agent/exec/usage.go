@@ -14,6 +14,20 @@ type Usage struct {
 	// Read and Written are the bytes of block devices.
 	Read, Written uint64
 	Processes     uint64
+	// OOMKills is how many processes the kernel has killed for lack of memory, at the limit of the container or of the host.
+	OOMKills uint64
+	// Throttled is the time for which the CPU limit has stopped processes, summed over the CPUs on which they waited.
+	Throttled time.Duration
+	Shortage  Shortage
+}
+
+// A Shortage says when a container has lacked memory or CPU time. The counters of a Usage do not show that.
+type Shortage struct {
+	// LastOOMKill is when the runtime noticed the last kill. It is zero if all kills were before the start of the daemon.
+	LastOOMKill time.Time
+	// Observed is the recent time for which the runtime has readings. Limited is the part of that time, in periods of the
+	// kernel's scheduler, in which the container has used up its CPU limit.
+	Observed, Limited time.Duration
 }
 
 // HostUsage is what all programs of a host use.

@@ -17,8 +17,10 @@ type TaskUsage struct {
 
 var taskMetrics = []metric{
 	ofTasks(prometheus.CounterValue, "task_cpu_seconds_total", "CPU time of a running task.", func(u exec.Usage) float64 { return u.CPU.Seconds() }),
+	ofTasks(prometheus.CounterValue, "task_cpu_throttled_seconds_total", "Time for which the CPU limit has stopped a running task, summed over the CPUs.", func(u exec.Usage) float64 { return u.Throttled.Seconds() }),
 	ofTasks(prometheus.GaugeValue, "task_memory_bytes", "Memory of a running task, without the page cache that can be dropped.", func(u exec.Usage) float64 { return float64(u.Memory) }),
 	ofTasks(prometheus.GaugeValue, "task_memory_limit_bytes", "Memory limit of a running task; the memory of the host if it has none.", func(u exec.Usage) float64 { return float64(u.MemoryLimit) }),
+	ofTasks(prometheus.CounterValue, "task_oom_kills_total", "Processes of a running task that the kernel has killed for lack of memory.", func(u exec.Usage) float64 { return float64(u.OOMKills) }),
 	ofTasks(prometheus.CounterValue, "task_network_received_bytes_total", "Bytes that a running task received from its networks.", func(u exec.Usage) float64 { return float64(u.Received) }),
 	ofTasks(prometheus.CounterValue, "task_network_sent_bytes_total", "Bytes that a running task sent to its networks.", func(u exec.Usage) float64 { return float64(u.Sent) }),
 	ofTasks(prometheus.CounterValue, "task_disk_read_bytes_total", "Bytes that a running task read from block devices.", func(u exec.Usage) float64 { return float64(u.Read) }),

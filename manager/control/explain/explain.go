@@ -82,13 +82,17 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case svc != nil:
 		resp.Object = "service " + svc.GetSpec().GetName()
 		tasks := e.currentTasks(svc)
-		s.askNodes(ctx, e, unsettledTasks(snap, id.Of(svc.GetId())), tasks, nodesToCheck(snap, svc, tasks))
+		live := liveTasks(snap, id.Of(svc.GetId()))
+		s.askNodes(ctx, e, unsettledTasks(snap, id.Of(svc.GetId())), tasks, live, nodesToCheck(snap, svc, tasks))
 		e.service(svc, tasks)
+		e.shortages(live)
 		s.explainCommits(ctx, e)
 	case t != nil:
 		resp.Object = "task " + display.TaskName(snap, t)
-		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, []*store.Task{t}, nodesWithNetworks(snap, []*store.Task{t}))
+		one := []*store.Task{t}
+		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, one, one, nodesWithNetworks(snap, one))
 		e.task(t)
+		e.shortages(one)
 		s.explainCommits(ctx, e)
 	case snap.IsForTeams():
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "explain node %s: the users of teams see only its state", display.NodeName(n)),
@@ -100,7 +104,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		}
 		manager := s.cfg.ManagerStatus(snap, id.Of(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
-			s.askNodes(ctx, e, nil, nil, []id.ID{id.Of(n.GetId())})
+			s.askNodes(ctx, e, nil, nil, nil, []id.ID{id.Of(n.GetId())})
 			s.askDisk(ctx, e, n)
 		}
 		e.node(s.cfg.Nodes.ReplacedHolders(ctx, snap).Corrected(n), manager)
@@ -109,12 +113,13 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	return resp, nil
 }
 
-// askNodes asks the nodes of tasks for their image pulls and certificates, and others for the faults of their networks. Without
-// the quorum, a manager reaches no nodes and would wait until its timeout.
-func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, current []*store.Task, connected []id.ID) {
+// askNodes asks the nodes of tasks for their image pulls, certificates and usage, and others for the faults of their networks.
+// Without the quorum, a manager reaches no nodes and would wait until its timeout.
+func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, current, live []*store.Task, connected []id.ID) {
 	if s.cfg.Group.Contact() == nil {
-		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		var asked sync.WaitGroup
+		asked.Go(func() { e.usage = s.cfg.Nodes.Usage(ctx, e.snap, live) })
+		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		asked.Go(func() { e.certificates = s.cfg.Nodes.Certificates(ctx, e.snap, current) })
 		e.faults, e.silent = s.networkFaults(ctx, e.snap, connected)
 		asked.Wait()
@@ -199,6 +204,7 @@ type explainer struct {
 	found   []finding
 
 	certificates nodes.Certificates
+	usage        nodes.Usage
 	disk         *dispatchv1.MeasureDiskResponse // of the explained node; nil: not known
 	noSpace      error                           // why the explained node, if it is this manager, refuses changes
 	// names counts the nodes with a name. It is created on first use.

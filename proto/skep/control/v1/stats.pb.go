@@ -373,11 +373,19 @@ type TaskUsage struct {
 	Memory      uint64 `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
 	MemoryLimit uint64 `protobuf:"varint,5,opt,name=memory_limit,json=memoryLimit,proto3" json:"memory_limit,omitempty"`
 	// Bytes of the container's own network interfaces, and of block devices.
-	Received      uint64 `protobuf:"varint,6,opt,name=received,proto3" json:"received,omitempty"`
-	Sent          uint64 `protobuf:"varint,7,opt,name=sent,proto3" json:"sent,omitempty"`
-	Read          uint64 `protobuf:"varint,8,opt,name=read,proto3" json:"read,omitempty"`
-	Written       uint64 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`
-	Processes     uint64 `protobuf:"varint,10,opt,name=processes,proto3" json:"processes,omitempty"`
+	Received  uint64 `protobuf:"varint,6,opt,name=received,proto3" json:"received,omitempty"`
+	Sent      uint64 `protobuf:"varint,7,opt,name=sent,proto3" json:"sent,omitempty"`
+	Read      uint64 `protobuf:"varint,8,opt,name=read,proto3" json:"read,omitempty"`
+	Written   uint64 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`
+	Processes uint64 `protobuf:"varint,10,opt,name=processes,proto3" json:"processes,omitempty"`
+	// Processes that the kernel has killed for lack of memory. Version 0.4 sets neither this field nor the next ones.
+	OomKills uint64 `protobuf:"varint,11,opt,name=oom_kills,json=oomKills,proto3" json:"oom_kills,omitempty"`
+	// When the node noticed the last kill, by the clock of at. 0: there was none since the start of its daemon.
+	LastOomKillAt int64 `protobuf:"varint,12,opt,name=last_oom_kill_at,json=lastOomKillAt,proto3" json:"last_oom_kill_at,omitempty"`
+	// The recent time for which the node has readings, and the part of it in which the container has used up its CPU
+	// limit. In nanoseconds.
+	CpuObserved   int64 `protobuf:"varint,13,opt,name=cpu_observed,json=cpuObserved,proto3" json:"cpu_observed,omitempty"`
+	CpuLimited    int64 `protobuf:"varint,14,opt,name=cpu_limited,json=cpuLimited,proto3" json:"cpu_limited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -478,6 +486,34 @@ func (x *TaskUsage) GetWritten() uint64 {
 func (x *TaskUsage) GetProcesses() uint64 {
 	if x != nil {
 		return x.Processes
+	}
+	return 0
+}
+
+func (x *TaskUsage) GetOomKills() uint64 {
+	if x != nil {
+		return x.OomKills
+	}
+	return 0
+}
+
+func (x *TaskUsage) GetLastOomKillAt() int64 {
+	if x != nil {
+		return x.LastOomKillAt
+	}
+	return 0
+}
+
+func (x *TaskUsage) GetCpuObserved() int64 {
+	if x != nil {
+		return x.CpuObserved
+	}
+	return 0
+}
+
+func (x *TaskUsage) GetCpuLimited() int64 {
+	if x != nil {
+		return x.CpuLimited
 	}
 	return 0
 }
@@ -627,7 +663,7 @@ const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\vStatsTarget\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xf8\x01\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\x82\x03\n" +
 	"\tTaskUsage\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x10\n" +
@@ -639,7 +675,12 @@ const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\x04read\x18\b \x01(\x04R\x04read\x12\x18\n" +
 	"\awritten\x18\t \x01(\x04R\awritten\x12\x1c\n" +
 	"\tprocesses\x18\n" +
-	" \x01(\x04R\tprocesses\"X\n" +
+	" \x01(\x04R\tprocesses\x12\x1b\n" +
+	"\toom_kills\x18\v \x01(\x04R\boomKills\x12'\n" +
+	"\x10last_oom_kill_at\x18\f \x01(\x03R\rlastOomKillAt\x12!\n" +
+	"\fcpu_observed\x18\r \x01(\x03R\vcpuObserved\x12\x1f\n" +
+	"\vcpu_limited\x18\x0e \x01(\x03R\n" +
+	"cpuLimited\"X\n" +
 	"\x10NodeStatsRequest\x12\x14\n" +
 	"\x05tasks\x18\x01 \x03(\fR\x05tasks\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x12\n" +
