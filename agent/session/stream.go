@@ -263,6 +263,9 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 	if m.GetParameters() != nil {
 		ms.applyTimings(m.GetParameters())
 	}
+	if m.GetWantsHeartbeat() {
+		notify(ms.heartbeatNow)
+	}
 	if m.GetManagers() != nil {
 		if err := c.keepManagers(ctx, m.GetManagers()); err != nil {
 			return err

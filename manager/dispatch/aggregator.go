@@ -59,9 +59,10 @@ type aggregator struct {
 	interval  time.Duration // between two barriers that verify the leadership
 	closed    bool
 
-	wake              chan struct{} // capacity 1: there is something to commit
-	toConfirm         chan struct{} // capacity 1: there are heartbeats to confirm
-	intervalShortened chan struct{} // capacity 1: interval is shorter than before
+	wake              chan struct{}   // capacity 1: there is something to commit
+	toConfirm         chan struct{}   // capacity 1: there are heartbeats to confirm
+	intervalShortened chan struct{}   // capacity 1: interval is shorter than before
+	heard             chan<- struct{} // that of Server.Heard
 }
 
 // newAggregator returns the aggregator of a new leader. Each node in the store gets a full
@@ -360,6 +361,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		agg.leases.applyHealth(agg.cfg.Store.Snapshot(), node, now)
 	}
 	if !agg.leases.stalled(ls) {
+		agg.recordHeard(ls, time.Now().Add(-r.age))
 		c.addUnconfirmed(node, &dispatchv1.HeartbeatAck{
 			Node: l.GetNode(), Session: l.GetSession(), Heartbeat: l.GetHeartbeat(), Exclusive: agg.renewExclusive(node, r.age),
 		})

@@ -347,7 +347,7 @@ func (w *sessionWriter) addParameters(snap *store.Snapshot, resp *dispatchv1.Ses
 }
 
 // addConfirmations adds the confirmed heartbeat, the end of the session if there is one, and the
-// requests for streams.
+// requests for streams and for a heartbeat.
 func (w *sessionWriter) addConfirmations(resp *dispatchv1.SessionResponse) (some bool) {
 	s := w.session
 	s.mu.Lock()
@@ -363,6 +363,9 @@ func (w *sessionWriter) addConfirmations(resp *dispatchv1.SessionResponse) (some
 	}
 	if len(s.dials) > 0 {
 		resp.Dials, s.dials, some = s.dials, nil, true
+	}
+	if s.wantsHeartbeat {
+		resp.WantsHeartbeat, s.wantsHeartbeat, some = true, false, true
 	}
 	return some
 }

@@ -89,6 +89,7 @@ type Server struct {
 	templates templates
 	spares    spareLists
 	networks  *netstate.Networks
+	heard     chan struct{} // capacity 1: see Heard
 
 	mu                sync.Mutex  // guards the fields below
 	aggregator        *aggregator // not nil while this manager leads
@@ -102,6 +103,7 @@ func New(cfg Config) *Server {
 		sessions:          newSessions(),
 		managers:          &managerList{changed: make(chan struct{})},
 		networks:          netstate.New(cfg.Store),
+		heard:             make(chan struct{}, 1),
 		aggregatorChanged: make(chan struct{}),
 	}
 }
@@ -146,6 +148,7 @@ func (s *Server) watchDisk(ctx context.Context) error {
 // leader, at most once at a time.
 func (s *Server) Lead(ctx context.Context) error {
 	agg := newAggregator(s.cfg)
+	agg.heard = s.heard
 	s.setAggregator(agg)
 	defer s.setAggregator(nil)
 	return agg.run(ctx)

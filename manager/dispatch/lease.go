@@ -86,6 +86,10 @@ type lease struct {
 	// the node may then be silent.
 	lastHeartbeat int
 	allowedTicks  int
+	// heardAt is the time of the newest heartbeat, and heartbeatWanted is true while a stop waits for a newer one. Neither
+	// affects the lease.
+	heardAt         time.Time
+	heartbeatWanted bool
 	// aliveUntil is the tick before which the node is not Down, see handleOlder.
 	aliveUntil int
 	// claimedUntil is the tick before which the node is not Down, because its host has probably restarted and waits

@@ -24,6 +24,8 @@ type relayConn struct {
 	announcements []*dispatchv1.HeartbeatAck
 	sequence      uint64
 	dials         []*dispatchv1.DialRequest // not sent yet
+	// wantedHeartbeats has the nodes that the manager is to ask for a heartbeat.
+	wantedHeartbeats [][]byte
 
 	wake chan struct{} // capacity 1: there is something to send
 }
@@ -56,11 +58,11 @@ func (c *relayConn) acknowledge(sequence uint64) {
 func (c *relayConn) nextResponse(sent uint64) *dispatchv1.RelayResponse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.confirmed) == 0 && len(c.announcements) == 0 && c.sequence == sent && len(c.dials) == 0 {
+	if len(c.confirmed)+len(c.announcements)+len(c.dials)+len(c.wantedHeartbeats) == 0 && c.sequence == sent {
 		return nil
 	}
-	resp := &dispatchv1.RelayResponse{Sequence: c.sequence, Dials: c.dials, Acks: c.announcements}
-	c.dials, c.announcements = nil, nil
+	resp := &dispatchv1.RelayResponse{Sequence: c.sequence, Dials: c.dials, Acks: c.announcements, WantedHeartbeats: c.wantedHeartbeats}
+	c.dials, c.announcements, c.wantedHeartbeats = nil, nil, nil
 	for _, a := range c.confirmed {
 		resp.Acks = append(resp.Acks, a)
 	}

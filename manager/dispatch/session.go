@@ -43,6 +43,7 @@ type session struct {
 	farewell    modelv1.Farewell
 	leaving     bool // the agent waits for the acknowledgement of its announcement
 	stopping    bool // the host shuts down
+	leaderWaits bool // for the next heartbeat, which therefore does not wait for others
 	// conditions has the conditions that the agent reported.
 	conditions     *dispatchv1.NodeConditions
 	conditionsSent bool // to the current leader
@@ -71,6 +72,7 @@ type session struct {
 	// announcement.
 	announcementCommitted bool
 	dials                 []*dispatchv1.DialRequest // not sent yet
+	wantsHeartbeat        bool                      // the agent is to be asked for a heartbeat
 
 	wake chan struct{} // capacity 1: there is something to send to the agent
 }

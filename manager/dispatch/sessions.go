@@ -203,7 +203,10 @@ func (s *sessions) heartbeat(sess *session, req *dispatchv1.SessionRequest, pace
 		return
 	}
 	s.dirty[sess] = struct{}{}
-	if !s.heartbeatTimer {
+	if sess.leaderWaits {
+		sess.leaderWaits = false
+		notify(s.wake)
+	} else if !s.heartbeatTimer {
 		s.heartbeatTimer = true
 		time.AfterFunc(pace, s.sendHeartbeats)
 	}
@@ -300,14 +303,18 @@ func (s *sessions) attach(req *dispatchv1.RelayRequest, now time.Time) {
 	}
 }
 
-// handleResponse handles confirmed heartbeats, committed reports and requests for streams from the
-// leader.
+// handleResponse handles confirmed heartbeats, committed reports and requests for streams and
+// heartbeats from the leader.
 func (s *sessions) handleResponse(resp *dispatchv1.RelayResponse) {
 	for _, r := range resp.GetDials() {
 		s.sendDial(r) // without a session, the manager that wants the stream repeats the request
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, wanted := range resp.GetWantedHeartbeats() {
+		node, _ := id.FromBytes(wanted) // a zero id matches no session
+		s.wantHeartbeat(node)
+	}
 	for _, a := range resp.GetAcks() {
 		node, err := id.FromBytes(a.GetNode())
 		if err != nil {

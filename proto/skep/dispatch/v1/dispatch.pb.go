@@ -1008,9 +1008,11 @@ type SessionResponse struct {
 	// The lease that the node gets with heartbeat. Absent: this heartbeat gives none.
 	Exclusive *ExclusiveLease `protobuf:"bytes,11,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// Absent: no change.
-	SpareImages   *SpareImages `protobuf:"bytes,12,opt,name=spare_images,json=spareImages,proto3" json:"spare_images,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SpareImages *SpareImages `protobuf:"bytes,12,opt,name=spare_images,json=spareImages,proto3" json:"spare_images,omitempty"`
+	// The leader waits for a heartbeat, so the agent sends one at once. An older agent sends the next one at the usual time.
+	WantsHeartbeat bool `protobuf:"varint,13,opt,name=wants_heartbeat,json=wantsHeartbeat,proto3" json:"wants_heartbeat,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SessionResponse) Reset() {
@@ -1125,6 +1127,13 @@ func (x *SessionResponse) GetSpareImages() *SpareImages {
 		return x.SpareImages
 	}
 	return nil
+}
+
+func (x *SessionResponse) GetWantsHeartbeat() bool {
+	if x != nil {
+		return x.WantsHeartbeat
+	}
+	return false
 }
 
 // SessionParameters is the manager's answer to Open.
@@ -3055,9 +3064,11 @@ type RelayResponse struct {
 	// Heartbeats that the leader has counted.
 	Acks []*HeartbeatAck `protobuf:"bytes,3,rep,name=acks,proto3" json:"acks,omitempty"`
 	// Requests for agents that have their session with this manager.
-	Dials         []*DialRequest `protobuf:"bytes,4,rep,name=dials,proto3" json:"dials,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Dials []*DialRequest `protobuf:"bytes,4,rep,name=dials,proto3" json:"dials,omitempty"`
+	// The nodes from which the leader wants a heartbeat at once.
+	WantedHeartbeats [][]byte `protobuf:"bytes,5,rep,name=wanted_heartbeats,json=wantedHeartbeats,proto3" json:"wanted_heartbeats,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RelayResponse) Reset() {
@@ -3114,6 +3125,13 @@ func (x *RelayResponse) GetAcks() []*HeartbeatAck {
 func (x *RelayResponse) GetDials() []*DialRequest {
 	if x != nil {
 		return x.Dials
+	}
+	return nil
+}
+
+func (x *RelayResponse) GetWantedHeartbeats() [][]byte {
+	if x != nil {
+		return x.WantedHeartbeats
 	}
 	return nil
 }
@@ -3255,7 +3273,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"TaskReport\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x121\n" +
-	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xa2\x05\n" +
+	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xcb\x05\n" +
 	"\x0fSessionResponse\x12C\n" +
 	"\n" +
 	"parameters\x18\x01 \x01(\v2#.skep.dispatch.v1.SessionParametersR\n" +
@@ -3271,7 +3289,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x05dials\x18\n" +
 	" \x03(\v2\x1d.skep.dispatch.v1.DialRequestR\x05dials\x12>\n" +
 	"\texclusive\x18\v \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive\x12@\n" +
-	"\fspare_images\x18\f \x01(\v2\x1d.skep.dispatch.v1.SpareImagesR\vspareImages\"\x96\x01\n" +
+	"\fspare_images\x18\f \x01(\v2\x1d.skep.dispatch.v1.SpareImagesR\vspareImages\x12'\n" +
+	"\x0fwants_heartbeat\x18\r \x01(\bR\x0ewantsHeartbeat\"\x96\x01\n" +
 	"\x11SessionParameters\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12)\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\x03R\x0fheartbeatPeriod\x12\x14\n" +
@@ -3459,12 +3478,13 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\aapplied\x18\x14 \x01(\x04R\aapplied\"Y\n" +
 	"\vNodeReports\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x126\n" +
-	"\areports\x18\x02 \x03(\v2\x1c.skep.dispatch.v1.TaskReportR\areports\"\xbe\x01\n" +
+	"\areports\x18\x02 \x03(\v2\x1c.skep.dispatch.v1.TaskReportR\areports\"\xeb\x01\n" +
 	"\rRelayResponse\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x122\n" +
 	"\x04acks\x18\x03 \x03(\v2\x1e.skep.dispatch.v1.HeartbeatAckR\x04acks\x123\n" +
-	"\x05dials\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.DialRequestR\x05dials\"\xb6\x01\n" +
+	"\x05dials\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.DialRequestR\x05dials\x12+\n" +
+	"\x11wanted_heartbeats\x18\x05 \x03(\fR\x10wantedHeartbeats\"\xb6\x01\n" +
 	"\fHeartbeatAck\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
