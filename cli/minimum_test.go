@@ -32,6 +32,36 @@ func TestAMinimumStaysUntilItIsRemoved(t *testing.T) {
 	check(t, service("update --min-available half db"), 2, "", "--min-available")
 }
 
+func TestAMinimumOf0DiffersFromTheDefault(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	for _, tt := range []struct {
+		line string
+		want bool
+	}{{"create -d --no-resolve-image --name db --replicas 3 alpine", false}, {"update -d --min-available 0 db", true}, {"update -d --min-available default db", false}} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		json, pretty := service("inspect db").Out, strings.Join(strings.Fields(service("inspect --pretty db").Out), " ")
+		if strings.Contains(json, `"MinAvailable": 0`) != tt.want || strings.Contains(pretty, "Min Available: 0") != tt.want {
+			t.Errorf("%s: got %s and %s, want a minimum of 0: %t", tt.line, json, pretty, tt.want)
+		}
+	}
+}
+
+func TestADrainNamesTheLastTaskThatItsDeadlineHasStopped(t *testing.T) {
+	t.Parallel()
+	s, task := drainingSwarm()
+	task.Blocked = "it is the last one"
+	s.TasksListed = func() {
+		if s.NodeTaskLists > 1 {
+			task.Task.Desired, task.Task.DesiredAt, task.MustLeave, task.Blocked = taskstate.Shutdown, s.Nodes[0].Node.GetLeaveBy(), false, ""
+		}
+	}
+	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "web.1 keeps running, because it is the last one", "stopped at the deadline")
+}
+
 func TestADrainFailsAtItsTimeoutWhileAMinimumKeepsATask(t *testing.T) {
 	t.Parallel()
 	s, task := drainingSwarm()

@@ -67,7 +67,7 @@ func (m *Manager) newComponents() (r components, err error) {
 		RecordRecipient: m.keys.RecordRecipient, RecordKeys: m.keys.RecordStored, Initiator: auditor.InitiatorOf, Record: m.recordAuditEvents,
 		Ping: m.ping, CommitTimes: m.commitTimes, CallNode: r.streams.Call, Log: m.cfg.Log,
 	})
-	r.reconcile = reconcile.New(reconcile.Config{DB: m.db, Store: m.store, OnRound: m.counters.Round, Log: m.cfg.Log})
+	r.reconcile = reconcile.New(reconcile.Config{DB: m.db, Store: m.store, Heartbeats: r.dispatch, OnRound: m.counters.Round, Log: m.cfg.Log})
 	r.registry = identity.NewRegistry(m.db)
 	if r.authority, err = authority.New(authority.Config{Members: r.registry, ExternalSigner: m.externalCA, Self: m.cfg.Node, Log: m.cfg.Log}); err != nil {
 		return components{}, err

@@ -35,8 +35,8 @@ type drain struct {
 	left []*controlv1.TaskView
 	// allStopped is true if the managers had told all tasks to stop at the last look.
 	allStopped bool
-	// blocked has the ids of the tasks that the minimum of their service has kept running.
-	blocked map[string]bool
+	// blocked has the ids of the tasks that have kept running for their service, and overdue of those that did so after the deadline.
+	blocked, overdue map[string]bool
 	// late has those that the deadline has stopped, by id. The managers can have deleted them since.
 	late map[string]*controlv1.TaskView
 	// services has the ids of the replicated services that lose a task here. The value is true after a warning about a successor.
@@ -51,7 +51,7 @@ type drain struct {
 func (d *drain) wait(ctx context.Context) error {
 	s := d.api.Streams()
 	d.waitedFor, d.late, d.services = map[string]bool{}, map[string]*controlv1.TaskView{}, map[string]bool{}
-	d.blocked = map[string]bool{}
+	d.blocked, d.overdue = map[string]bool{}, map[string]bool{}
 	unfinished := d.follow(ctx)
 	defer d.warnOfOutages(ctx)
 	if len(d.late) > 0 {
@@ -129,7 +129,7 @@ func (d *drain) follow(ctx context.Context) (unfinished string) {
 
 // look reads the tasks of the node.
 func (d *drain) look(ctx context.Context) error {
-	tasks, _, err := conn.ListTasks(ctx, d.api, &controlv1.Filter{Nodes: []string{formatter.ID(d.node.GetId())}}, false)
+	tasks, now, err := conn.ListTasks(ctx, d.api, &controlv1.Filter{Nodes: []string{formatter.ID(d.node.GetId())}}, false)
 	if err != nil {
 		return err
 	}
@@ -147,8 +147,11 @@ func (d *drain) look(ctx context.Context) error {
 			d.left, d.waitedFor[string(t.GetId())] = append(d.left, v), true
 			d.allStopped = d.allStopped && stopped
 			d.soft = d.soft || v.GetBlocked() != "" // the minimum can be newer than the request
+			if v.GetBlocked() != "" && now >= d.node.GetLeaveBy() {
+				d.overdue[string(t.GetId())] = true
+			}
 		}
-		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0 && !d.blocked[string(t.GetId())]
+		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0 && !d.overdue[string(t.GetId())]
 		if by := d.node.GetLeaveBy(); needsSuccessor && stopped && by != 0 && t.GetDesiredAt() >= by {
 			d.late[string(t.GetId())] = v
 		}

@@ -36,7 +36,7 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 	if r := svc.GetSpec().GetReplicated(); r != nil {
 		d.Field(" Replicas", strconv.FormatUint(r.GetReplicas(), 10))
 	}
-	if n := svc.GetSpec().GetMinAvailable(); n > 0 {
+	if n := svc.GetSpec().GetMinAvailable(); n > 0 || svc.GetSpec().GetMayStopLastTask() {
 		d.Field(" Min Available", strconv.FormatUint(n, 10))
 	}
 	if svc.GetSpec().GetExclusive() {

@@ -86,7 +86,7 @@ type serviceSpec struct {
 	EndpointSpec   endpointSpec
 	Schedule       *schedule `json:",omitempty"`
 	Exclusive      bool      `json:",omitempty"`
-	MinAvailable   uint64    `json:",omitempty"`
+	MinAvailable   *uint64   `json:",omitempty"`
 }
 
 type serviceMode struct {
@@ -213,7 +213,9 @@ func newSpec(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) serviceSpec {
 		EndpointSpec:   newEndpointSpec(s, t),
 		Schedule:       newSchedule(s.GetSchedule()),
 		Exclusive:      s.GetExclusive(),
-		MinAvailable:   s.GetMinAvailable(),
+	}
+	if s.GetMinAvailable() > 0 || s.GetMayStopLastTask() {
+		out.MinAvailable = new(s.GetMinAvailable())
 	}
 	switch {
 	case s.GetGlobal() != nil:

@@ -94,7 +94,7 @@ func withoutDefaults(flags []cli.Flag) []cli.Flag {
 func commonFlags() []cli.Flag {
 	flags := []cli.Flag{
 		text("replicas", "run `NUMBER` tasks; a job runs tasks until so many have completed (default: 1)"),
-		text("min-available", "keep `NUMBER` tasks available during updates, drains and moves; must be less than the replicas (0: no minimum)"),
+		text("min-available", "keep `NUMBER` tasks available during updates, drains and moves; must be less than the replicas (0: even the last task may stop; default: keep the last one)"),
 		text("replicas-max-per-node", "run at most `NUMBER` tasks on each node (0: no limit)"),
 		text("user", "run the container's process as `NAME|UID[:GROUP]`", "u"),
 		text("endpoint-mode", "vip or dnsrr: the name of the service resolves to its virtual address, or to the addresses of its tasks (default: vip)"),

@@ -257,10 +257,14 @@ func (p *parser) minAvailable(svc *modelv1.ServiceSpec) {
 	if !p.f.IsSet("min-available") {
 		return
 	}
-	n := p.count("min-available")
+	n, mayStopLast := uint64(0), false
+	if p.f.String("min-available") != "default" {
+		n = p.count("min-available")
+		mayStopLast = n == 0
+	}
 	p.check(n == 0 || svc.GetReplicated() != nil, "--min-available: want --mode replicated")
-	if n != svc.GetMinAvailable() {
-		svc.MinAvailable = &n
+	if n != svc.GetMinAvailable() || mayStopLast != svc.GetMayStopLastTask() {
+		svc.MinAvailable, svc.MayStopLastTask = &n, mayStopLast
 	}
 }
 

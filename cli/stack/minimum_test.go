@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -24,6 +25,25 @@ func TestADeploymentRemovesAMinimumThatTheFileLacks(t *testing.T) {
 		}
 		if got := fmt.Sprint(u.differences); had > 0 && got != "[+ deploy.labels.changed: yes - x-skep.min-available: 1]" {
 			t.Errorf("got the differences %s, want the label and the minimum", got)
+		}
+	}
+}
+
+func TestAMinimumOf0InAFileDiffersFromAFileWithoutTheKey(t *testing.T) {
+	t.Parallel()
+	for had, want := range map[bool]string{false: "[+ x-skep.min-available: 0]", true: "[- x-skep.min-available: 0]"} {
+		s := wanted()
+		s.Spec.MayStopLastTask = had
+		old := stored(t, s)
+		s.Spec.MayStopLastTask = !had
+		u, err := (&deployment{}).newUpdate(old, s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent := u.request.GetSpec()
+		servicespec.Inherit(sent, old.GetService().GetSpec())
+		if got := fmt.Sprint(u.differences); got != want || sent.GetMayStopLastTask() == had {
+			t.Errorf("got the differences %s and the spec %v, want %s", got, sent, want)
 		}
 	}
 }

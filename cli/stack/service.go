@@ -203,7 +203,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if s.DefaultReplicas {
 		servicespec.KeepReplicas(wanted, was)
 	}
-	wanted.MinAvailable = new(wanted.GetMinAvailable()) // a file without the key removes the minimum
+	wanted.MinAvailable = new(wanted.GetMinAvailable()) // a file without the key returns to the default
 	spec, template, err := completeService(was, wanted, connected(s))
 	if err != nil {
 		return u, err
@@ -239,7 +239,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
 		request.Spec = was
-	} else if spec.GetMinAvailable() == 0 && was.GetMinAvailable() > 0 {
+	} else if spec.GetMinAvailable() == 0 && (was.GetMinAvailable() > 0 || was.GetMayStopLastTask()) {
 		spec.MinAvailable = new(uint64(0)) // without the field, the managers would keep the minimum
 	}
 	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)

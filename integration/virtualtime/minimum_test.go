@@ -316,3 +316,60 @@ func (h *minimumHistory) heal() {
 	}
 	time.Sleep(lease)
 }
+
+func TestAHostThatDiedASecondAgoDoesNotCountAsAvailable(t *testing.T) {
+	for name, work := range map[string]func(*minimumHistory) error{
+		"update": func(h *minimumHistory) error { return h.m.edit("db", toImage("db:2")) },
+		"drain":  func(h *minimumHistory) error { return h.drain(h.ws[1], time.Minute, false) },
+		"update without a minimum": func(h *minimumHistory) error {
+			return h.m.edit("db", func(q *controlv1.UpdateServiceRequest) {
+				toImage("db:2")(q)
+				q.Spec.MinAvailable, q.Spec.Update.Parallelism = new(uint64(0)), 2
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMinimums(t, 1, func(t *testing.T, h *minimumHistory) {
+				h.c.net.isolate(h.ws[2].addr, true) // as after a power failure, no packet tells the managers
+				time.Sleep(time.Second)
+				if state := nodeState(h.state(), h.ws[2].id); state != ready {
+					t.Fatalf("the node is already %v", state)
+				}
+				if err := work(h); err != nil {
+					t.Fatal(err)
+				}
+				want := max(1, int(h.state().ServiceByName("db").GetSpec().GetMinAvailable()))
+				h.c.throughout(30*time.Second, "enough members on the living hosts", func() bool {
+					s, living := h.state(), 0
+					for task := range s.TasksByService(id.Of(s.ServiceByName("db").GetId())) {
+						if isAvailable(s, task) && task.Node != h.ws[2].id {
+							living++
+						}
+					}
+					return living >= want
+				})
+			})
+		})
+	}
+}
+
+func TestTheHeartbeatsBeforeItsStopsHardlyDelayAnUpdate(t *testing.T) {
+	withMinimums(t, 1, func(t *testing.T, h *minimumHistory) {
+		update := func(image string, minimum uint64) time.Duration {
+			h.m.mustEdit("web", func(q *controlv1.UpdateServiceRequest) {
+				toImage(image)(q)
+				q.Spec.MinAvailable, q.Spec.Update.Parallelism = &minimum, 1
+			})
+			return h.c.until(time.Minute, "the end of the update", func() bool {
+				svc := h.state().ServiceByName("web")
+				return svc.GetCurrent() == svc.GetTarget()
+			})
+		}
+		// With two tasks left on two nodes, only the minimum of 2 needs heartbeats.
+		with, without := update("web:2", 2), update("web:3", 1)
+		t.Logf("three steps take %v with heartbeats, and %v without", with, without)
+		if with > without+300*time.Millisecond {
+			t.Error("want at most 100 ms more for each step")
+		}
+	})
+}

@@ -15,12 +15,15 @@ func CheckMinimum(old, spec *modelv1.ServiceSpec) error {
 	return f.Err(Subject(spec))
 }
 
-// inheritMinimum gives spec the minimum of old if spec has none, because older clients do not send it. An explicit 0 removes it.
+// inheritMinimum gives spec the minimum of old if spec has none, because older clients do not send it. An explicit 0 removes it,
+// and the service returns to the default unless spec has MayStopLastTask.
 func inheritMinimum(spec, old *modelv1.ServiceSpec) {
-	switch {
-	case spec.MinAvailable == nil && old.GetMinAvailable() > 0:
-		spec.MinAvailable = new(old.GetMinAvailable())
-	case spec.GetMinAvailable() == 0:
+	if spec.MinAvailable == nil && !spec.GetMayStopLastTask() {
+		spec.MinAvailable, spec.MayStopLastTask = new(old.GetMinAvailable()), old.GetMayStopLastTask()
+	}
+	if spec.GetMinAvailable() == 0 {
 		spec.MinAvailable = nil
+	} else {
+		spec.MayStopLastTask = false
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -142,11 +143,16 @@ func hasSoftDeadline(snap *store.Snapshot, n *modelv1.Node) bool {
 }
 
 // checkMinimum refuses a new minimum of available tasks that would block all planned work. Scaling ignores a stored minimum, so it
-// only causes a warning.
+// only causes a warning. So does a minimum of 0 that the swarm cannot store yet.
 func (a *admission) checkMinimum() error {
 	name, minimum, replicas := a.spec.GetName(), a.spec.GetMinAvailable(), a.spec.GetReplicated().GetReplicas()
 	if err := servicespec.CheckMinimum(a.old.GetSpec(), a.spec); err != nil {
 		return err
+	}
+	if a.spec.GetMayStopLastTask() && a.tx.Base().FeatureLevel() < featurelevel.Seventh {
+		a.spec.MayStopLastTask = false
+		a.warnings = append(a.warnings, fmt.Sprintf("service %s has no minimum, but planned work keeps its last available task until the swarm has feature level %d; "+
+			"repeat --min-available 0 then, or use --update-parallelism 0", name, featurelevel.Seventh))
 	}
 	if replicas > 0 && replicas <= minimum {
 		a.warnings = append(a.warnings, fmt.Sprintf("service %s has --min-available %d and --replicas %d, so updates and drains cannot stop an available task; "+

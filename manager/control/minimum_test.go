@@ -223,3 +223,85 @@ func TestThePreviewOfADrainNamesItsRefusal(t *testing.T) {
 		}
 	})
 }
+
+func allowLastStop(req *controlv1.UpdateServiceRequest) {
+	req.Spec.MinAvailable, req.Spec.MayStopLastTask = new(uint64(0)), true
+}
+
+func TestAMinimumOf0IsStoredFromLevel7AndStaysUntilItIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newMinimumWorld(t, 0)
+		want := func(when string, minimum uint64, mayStopLast bool) {
+			t.Helper()
+			if got := w.View("web").GetService().GetSpec(); got.GetMinAvailable() != minimum || got.GetMayStopLastTask() != mayStopLast {
+				t.Errorf("%s: got %v, want the minimum %d and may_stop_last_task %t", when, got, minimum, mayStopLast)
+			}
+		}
+		svc := w.View("web").GetService()
+		req := &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Version: svc.GetMeta().GetVersion(), Spec: proto.CloneOf(svc.GetSpec())}
+		allowLastStop(req)
+		if resp, err := w.UpdateService(w.Ctx(), req); err != nil || !strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "until the swarm has feature level 7") {
+			t.Errorf("at level 6: got %v, %v; want a warning", resp, err)
+		}
+		want("at level 6", 0, false)
+
+		w.raiseToSeventh()
+		w.mustUpdate(allowLastStop)
+		want("at level 7", 0, true)
+		w.mustUpdate(func(req *controlv1.UpdateServiceRequest) { req.Spec.MayStopLastTask = false })
+		want("after an older client", 0, true)
+		w.mustUpdate(func(req *controlv1.UpdateServiceRequest) { req.Spec.MinAvailable = new(uint64(2)) })
+		want("with a number", 2, false)
+		w.mustUpdate(allowLastStop)
+		w.mustUpdate(func(req *controlv1.UpdateServiceRequest) {
+			req.Spec.MinAvailable, req.Spec.MayStopLastTask = new(uint64(0)), false
+		})
+		want("back at the default", 0, false)
+	})
+}
+
+// newDegradedWorld has one task of web on dev01. The other nodes are down, and a host port keeps the other slots from dev01.
+func newDegradedWorld(t *testing.T) *world {
+	w := readyWorld(t)
+	w.raiseToSeventh()
+	w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
+		req.Template.HostPorts = []*modelv1.PublishedPort{{Published: 80, Target: 80}}
+	})
+	w.Settle(nil)
+	w.MarkDown(2, 1)
+	w.MarkDown(3, 1)
+	w.wantRunning(1)
+	return w
+}
+
+func TestAnUpdateKeepsTheLastTaskAndExplainsTheWayOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newDegradedWorld(t)
+		w.mustUpdate(func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ })
+		w.wantRunning(1)
+		w.wantExplained("web", "its update waits, because a stop would leave none of the 3 tasks available")
+		w.wantExplained("web", "ctl service update --min-available 0 web")
+		w.mustUpdate(allowLastStop)
+		w.wantRunning(1)
+		if !slices.ContainsFunc(slices.Collect(w.Snapshot().Tasks()), func(t *store.Task) bool { return t.Revision == 2 && t.Available() }) {
+			t.Error("the update has not replaced the last task with a minimum of 0")
+		}
+	})
+}
+
+func TestADrainOfTheLastTaskIsAcceptedAndWaitsUntilItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newDegradedWorld(t)
+		if resp := w.changeNode(drainOf("dev01", time.Minute)); resp.GetDeadlineIsSoft() {
+			t.Error("the deadline is soft")
+		}
+		w.wantRunning(1)
+		w.wantExplained("dev01", "until another task is available or the deadline has passed")
+		tasks, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
+		if err != nil || !slices.ContainsFunc(tasks.GetTasks(), func(v *controlv1.TaskView) bool { return v.GetBlocked() != "" }) {
+			t.Errorf("got the tasks %v, %v; want a blocked one", tasks, err)
+		}
+		w.Pass(2 * time.Minute)
+		w.wantRunning(0)
+	})
+}

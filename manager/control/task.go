@@ -53,7 +53,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 			continue
 		}
 		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
-		if v.MustLeave = evictions.MustLeave(t); v.GetMustLeave() && snap.Service(t.Service).GetSpec().GetMinAvailable() > 0 {
+		if v.MustLeave = evictions.MustLeave(t); v.GetMustLeave() {
 			v.Blocked = preview().Blocked(t)
 		}
 		reasons.AddTo(v)

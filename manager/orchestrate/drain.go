@@ -27,8 +27,10 @@ func (p *planner) leaveReason(t *Task, n Node) string {
 }
 
 // lingers reports whether t, which must leave its node n, still runs there. evictOverdue decides about a task that the minimum of
-// its service protects.
-func (p *planner) lingers(t *Task, n Node) bool { return p.awaitsSuccessor(t, n) || p.protects(t) }
+// its service protects, or that can be the last available one.
+func (p *planner) lingers(t *Task, n Node) bool {
+	return p.awaitsSuccessor(t, n) || p.protects(t) || p.mayLingerAsLast(t, n)
+}
 
 // awaitsSuccessor reports whether t, which must leave its node n, can still wait there. It does so at most until the deadline. A task
 // that no other node can take stops when the others have left, and a task of a global service after those.

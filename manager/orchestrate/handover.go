@@ -59,7 +59,7 @@ func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
 	switch {
 	case s.anticipates:
 		return roleHeld
-	case s.evacuates && !s.Incumbent.Movable, p.rollout.Role == roleOverlapping:
+	case s.evacuates && !s.Incumbent.Movable, p.rollout.Role == roleOverlapping, s.overlaps:
 		if p.Holds && p.WritesSameVolume != nil && s.Incumbent != nil && p.WritesSameVolume(s.Incumbent.ID) {
 			return roleHeld
 		}
@@ -106,11 +106,15 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 	case old.Kept:
 		p.giveUpKept(s)
 		return
-	case !old.Runs(), s.Successor.Available() && (p.minimum() == 0 || p.counts(s.Successor)):
+	case !old.Runs():
+	case s.Successor.Available() && (p.counts(s.Successor) || p.minimum() == 0 && !s.isLast):
+		if p.triesSuccessor(s) || !p.confirmStop(s) {
+			return
+		}
 	case !p.observes(old):
 		return
 	case old.Withdrawn(): // its stop interrupts nothing
-	case !p.mayInterrupt(s):
+	case !p.mayInterrupt(s), !p.confirmStop(s):
 		return
 	default:
 		p.serving, p.interruptions = p.serving-1, p.interruptions+1
@@ -138,7 +142,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 		return false
 	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.Leaves() || p.prepared(next)): // of the update; no drain waits for it
 		return true
-	case p.minimum() > 0 && p.counts(next) && !p.counts(old): // whatever its revision, the minimum may need it
+	case p.needsAvailable(next) && !p.counts(old): // whatever its revision
 		return true
 	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false

@@ -143,7 +143,7 @@ func TestASlotKeepsItsRevisionUntilTheUpdateIsProven(t *testing.T) {
 			tasks: []Task{newTask(1, 1, observed(taskstate.Failed), func(t *Task) { t.RanAt = t.CreatedAt }), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
 		{name: "but no task that has never run", svc: svc(1, updating()),
 			tasks: []Task{newTask(1, 1, observed(taskstate.Rejected)), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
-		{name: "never in a rollback", svc: svc(2, updating(), func(s *modelv1.Service) { s.Update.State = modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED }),
+		{name: "never in a rollback", svc: svc(2, mayStopLast, updating(), func(s *modelv1.Service) { s.Update.State = modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED }),
 			tasks: []Task{newTask(1, 1), newTask(2, 2, observed(taskstate.Failed)), newTask(3, 1, waits)}, want: "2: make r2, stop 2"},
 		{name: "a drain in a paused update", svc: svc(1, pausedUpdate), want: "1: make r1",
 			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, failedAttempt, replaced, func(t *Task) { t.Role = roleOverlapping })}},

@@ -29,6 +29,8 @@ type history struct {
 	// faults has the state in which the tasks of a broken revision end, PENDING if they find no node, or STARTING if they
 	// never pass their check and are withdrawn.
 	faults map[uint64]taskstate.State
+	// silent is a node that is Ready, but sends no heartbeat now, or zero.
+	silent id.ID
 	// deleted has the tasks that a history of 1 would not contain.
 	deleted map[id.ID]bool
 }
@@ -57,6 +59,7 @@ func drawHistory(t *rapid.T) *history {
 	if replicas := s.Spec.GetReplicated().GetReplicas(); replicas > 1 {
 		minAvailable(rapid.Uint64Range(0, replicas-1).Draw(t, "minimum"))(s)
 	}
+	s.Spec.MayStopLastTask = s.Spec.GetMinAvailable() == 0 && rapid.IntRange(0, 3).Draw(t, "may stop the last task") == 3
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
 		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true}}
 	h.Prospect = func(task id.ID, revision uint64) Prospect {
@@ -66,6 +69,9 @@ func drawHistory(t *rapid.T) *history {
 		return HasNode
 	}
 	h.pinned = !s.Spec.GetExclusive() && s.Spec.GetGlobal() == nil && rapid.Bool().Draw(t, "pinned")
+	overlaps := !h.pinned && rapid.Bool().Draw(t, "may overlap")
+	h.Heard = func(node, _ id.ID) bool { return node != h.silent }
+	h.MayOverlap = func(id.ID) bool { return overlaps }
 	h.settle()
 	return h
 }
@@ -138,7 +144,8 @@ func (h *history) plan() bool {
 		}
 	}
 	h.checkMinimum(r, available)
-	if drained > 0 && drained == serving && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 {
+	h.checkLastTask(r, available)
+	if drained > 0 && drained == serving && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 && !h.Service.GetSpec().GetMayStopLastTask() {
 		h.t.Fatalf("a drain stops the last task that serves: %s", show(r))
 	}
 	return r.Service != nil || len(r.Slots) > 0
@@ -368,7 +375,11 @@ func (h *history) step() {
 		}
 	}
 	h.Nodes[node.ID] = node
+	if rapid.IntRange(0, 3).Draw(h.t, "silence") == 3 {
+		h.silent = node.ID
+	}
 	h.plan()
+	h.silent = id.ID{}
 }
 
 func TestEachStepOfAHistoryKeepsTheInvariants(t *testing.T) {
@@ -408,7 +419,7 @@ func TestAnUpdateWhoseTasksNeverPassTheirCheckEnds(t *testing.T) {
 		h.revise(taskstate.Starting)
 		h.settle()
 		// An update that tolerates failures goes on until it has reached the minimum.
-		atMinimum := h.Service.GetUpdate().GetBlocked() != "" && uint64(len(h.availableSlots())) <= h.Service.GetSpec().GetMinAvailable()
+		atMinimum := h.Service.GetUpdate().GetBlocked() != "" && uint64(len(h.availableSlots())) <= max(h.Service.GetSpec().GetMinAvailable(), 1)
 		if r := rollout.Of(h.Service); r.InProgress && !atMinimum || h.Service.GetCurrent() != 1 {
 			t.Errorf("got %v, want an update that is paused, rolled back or blocked", h.Service)
 		}

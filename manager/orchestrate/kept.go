@@ -57,15 +57,8 @@ func (s *plannedSlot) awaitsReplacement() bool { return s.Incumbent.Live() && s.
 
 // countReplacement gives the successor of a movable incumbent the priority that the next incumbent of a lost slot has.
 func (p *planner) countReplacement(s *plannedSlot) {
-	switch next := s.Successor; {
-	case next == nil:
-		if !s.FailedReplacement(p.nextRevision(s)) {
-			p.recovering = true
-		}
-	case !next.Placed():
+	if next := s.Successor; next != nil && !next.Placed() {
 		p.newestUnplaced = max(p.newestUnplaced, next.CreatedIndex)
-	case !next.Withdrawn():
-		p.recovering = true
 	}
 }
 

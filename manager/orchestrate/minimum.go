@@ -12,7 +12,8 @@ import (
 )
 
 // This file has the rules for the minimum of a service, ServiceSpec.min_available. Planned work stops a task that may serve in two
-// places: a handover asks mayInterrupt, and evictOverdue stops the tasks that do not wait for a successor.
+// places: a handover asks mayInterrupt, and evictOverdue stops the tasks that do not wait for a successor. Both also apply
+// the rule for the last available task, which is in last_task.go.
 
 // minimum returns the number of available tasks that planned work must leave, or 0.
 func (p *planner) minimum() uint64 { return p.Service.GetSpec().GetMinAvailable() }
@@ -40,10 +41,17 @@ func (p *planner) leavesMinimum(t *Task, available uint64) bool {
 	return available > p.minimum() || available == p.minimum() && !p.counts(t)
 }
 
-// maySpare reports whether the minimum lets the serving incumbent t stop before its successor runs. A drain that overrides the
+// available returns the number of slots that count towards the minimum, after the stops that the plan has so far.
+func (p *planner) available() uint64 { return max(p.serving, p.uncounted) - p.uncounted }
+
+// maySpare reports whether the service can do without the serving incumbent t until its successor runs. A drain that overrides the
 // minimum still waits for the slots that planned work has interrupted.
 func (p *planner) maySpare(t *Task) bool {
-	if p.minimum() == 0 || p.leavesMinimum(t, max(p.serving, p.uncounted)-p.uncounted) {
+	isOnlyOne := p.serving == 1 || p.available() == 1 && p.counts(t)
+	if isOnlyOne && p.keepsLast(t) {
+		return false
+	}
+	if p.minimum() == 0 || p.leavesMinimum(t, p.available()) {
 		return true
 	}
 	return t.Leaves() && !p.protects(t) && p.interruptions == 0
@@ -88,12 +96,12 @@ func (p *planner) overdue(t *Task) bool {
 
 // evictOverdue evicts as many overdue tasks as the minimum allows. classify cannot do that, because it sees one task at a time.
 func (p *planner) evictOverdue() {
-	if p.minimum() == 0 {
+	if !slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool { return p.overdue(s.Incumbent) }) {
 		return
 	}
 	available, _ := p.countAvailable()
 	for _, s := range p.wanted {
-		if t := s.Incumbent; p.overdue(t) && p.leavesMinimum(t, available) {
+		if t := s.Incumbent; p.overdue(t) && p.mayEvict(s, available) {
 			if p.counts(t) {
 				available--
 			}
@@ -102,13 +110,62 @@ func (p *planner) evictOverdue() {
 	}
 }
 
+// mayEvict reports whether the overdue incumbent of s may stop, if the given number of tasks count now.
+func (p *planner) mayEvict(s *plannedSlot, available uint64) bool {
+	switch t := s.Incumbent; {
+	case p.protects(t):
+		return p.leavesMinimum(t, available) && p.confirmStop(s)
+	case !p.counts(t), p.hasAllSlots(t.Node):
+		return true
+	}
+	return available > 1 && p.confirmStop(s)
+}
+
+// confirmStop is the last check before the incumbent of s stops, and counts the stop if it returns true. A host that has just
+// died is Ready for some more seconds. So if the loss of one node would leave too few tasks, enough of the remaining tasks must be
+// on nodes that have sent a heartbeat since the decision.
+func (p *planner) confirmStop(s *plannedSlot) bool {
+	t := s.Incumbent
+	if p.Heard == nil || !p.counts(t) {
+		return true
+	}
+	if p.availableOn == nil {
+		p.availableOn = make(map[id.ID]uint64)
+		for _, o := range p.wanted {
+			if p.counts(o.Incumbent) {
+				p.availableOn[o.Incumbent.Node]++
+			}
+		}
+	}
+	left := maps.Clone(p.availableOn)
+	if left[t.Node]--; p.counts(s.Successor) {
+		left[s.Successor.Node]++
+	}
+	var total, most, heard uint64
+	for _, n := range left {
+		total, most = total+n, max(most, n)
+	}
+	if needed := min(p.required(t), total); total-most < needed {
+		for node, n := range left {
+			if n > 0 && p.Heard(node, t.ID) {
+				heard += n
+			}
+		}
+		if heard < needed {
+			return false
+		}
+	}
+	p.availableOn = left
+	return true
+}
+
 // recordBlock stores in the status of the update whether the minimum blocks it. The usual wait for a slot that the update itself
 // has interrupted is not a block.
 func (p *planner) recordBlock() {
 	blocked := ""
 	if p.rollout.InProgress {
 		available, returning := p.countAvailable()
-		if available+returning <= p.minimum() && slices.ContainsFunc(p.wanted, p.blocksUpdate) {
+		if available+returning <= max(p.minimum(), 1) && slices.ContainsFunc(p.wanted, p.blocksUpdate) {
 			blocked = p.describeBlock(available)
 		}
 	}
@@ -119,25 +176,35 @@ func (p *planner) recordBlock() {
 
 // blocksUpdate reports whether the update or the move of s waits for the minimum.
 func (p *planner) blocksUpdate(s *plannedSlot) bool {
-	return p.awaitsMinimum(s) && (s.moved == s.Incumbent || p.updateProgress(s) != done)
+	return (p.awaitsMinimum(s) || s.lacksRoomToOverlap()) && (s.moved == s.Incumbent || p.updateProgress(s) != done)
 }
 
 func (p *planner) describeBlock(available uint64) string {
+	if p.minimum() == 0 {
+		return fmt.Sprintf("a stop would leave none of the %d tasks available (--min-available 0 allows that)", len(p.wanted))
+	}
 	return fmt.Sprintf("--min-available %d does not allow another stop: %d of %d tasks are available", p.minimum(), available, len(p.wanted))
 }
 
-// BlockedTasks returns the tasks that must leave their nodes, and that the minimum of the service keeps running. why is the
-// reason for users.
+// BlockedTasks returns the tasks that must leave their nodes, and that keep running for the minimum of the service or as its
+// last available task. why is the reason for users.
 func BlockedTasks(s Situation) (tasks []id.ID, why string) {
 	p := newPlanner(s)
 	p.selectSlots()
+	p.findLast()
 	available, returning := p.countAvailable()
 	for _, s := range p.wanted {
-		t := s.Incumbent
-		if !p.mustLeave(t) || !p.protects(t) {
-			continue
+		t, blocked := s.Incumbent, false
+		switch {
+		case !p.mustLeave(t):
+		case p.protects(t):
+			blocked = p.overdue(t) && !p.leavesMinimum(t, available) || p.stopsFirst(s) && !p.leavesMinimum(t, available+returning)
+		case p.overdue(t):
+			blocked = s.isLast && !p.hasAllSlots(t.Node)
+		default:
+			blocked = s.isLast && p.stopsFirst(s) || s.lacksRoomToOverlap()
 		}
-		if p.overdue(t) && !p.leavesMinimum(t, available) || p.stopsFirst(s) && !p.leavesMinimum(t, available+returning) {
+		if blocked {
 			tasks = append(tasks, t.ID)
 		}
 	}

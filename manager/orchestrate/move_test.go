@@ -100,7 +100,7 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)}},
 		{name: "a task of an earlier revision in another slot stays, and delays nothing", svc: moving(startFirst), want: "1: overlap r1",
 			tasks: []Task{newTask(1, 1), newTask(2, 2, revision(7))}},
-		{name: "another failed task delays the move", svc: moving(), want: "2: make r1, stop 4",
+		{name: "another failed task delays the move", svc: svc(2, movingTask1, mayStopLast), want: "2: make r1, stop 4",
 			tasks: []Task{newTask(1, 1), newTask(4, 2, createdDuringUpdate, observed(taskstate.Failed))}},
 		{name: "the moved task has failed before its turn", svc: moving(), want: "1: make r1, stop 1",
 			tasks: []Task{newTask(1, 1, observed(taskstate.Failed)), newTask(2, 2)}},

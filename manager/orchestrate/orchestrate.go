@@ -34,6 +34,8 @@
 //     held successor while as many slots are interrupted.
 //   - Only scaling and a forced drain take a service below its minimum of available tasks. A slot that waits for the minimum
 //     takes no turn from a slot that does not serve.
+//   - Only scaling and the end of a drain stop the last available task of a service with several replicas, see keepsLast.
+//   - If the loss of one node would leave fewer tasks than those two rules require, a stop waits for heartbeats, see confirmStop.
 //   - A new task has the target revision or that of its slot.
 //   - While an update has canaries, only so many slots leave the current revision, and the update does not complete.
 //   - Deleting ended tasks that the result does not list as Needed changes no plan.
@@ -146,8 +148,8 @@ type planner struct {
 	serving, interruptions uint64
 	// uncounted is the number of serving slots that do not count towards the minimum of available tasks.
 	uncounted uint64
-	// recovering is true if a slot that planned work has not interrupted is between tasks, or has its task on a silent node.
-	recovering bool
+	// availableOn counts the available tasks by node, with the stops that the plan has so far. confirmStop creates it on first use.
+	availableOn map[id.ID]uint64
 	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.
 	newestUnplaced uint64
 	result         Result

@@ -36,6 +36,11 @@ type Situation struct {
 	// WritesSameVolume reports whether a task writes a volume that its successor would write too. The two must not overlap.
 	// Its handover is then stop-first. Nil means no.
 	WritesSameVolume func(task id.ID) bool
+	// MayOverlap reports whether a task and its successor can run at the same time, although the update policy does not ask for
+	// that. Plan calls it only for the last available task. Nil means no.
+	MayOverlap func(task id.ID) bool
+	// Heard reports whether the node has sent a heartbeat since the plans began to ask for the stop of the task. Nil means yes.
+	Heard func(node, stopOf id.ID) bool
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.
 	Leaving func(node id.ID) Prospect

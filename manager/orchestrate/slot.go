@@ -26,6 +26,9 @@ type plannedSlot struct {
 	evacuates bool
 	// anticipates is true if the node of the incumbent is silent, and a successor is prepared for its loss.
 	anticipates bool
+	// isLast is true if the incumbent is the last available task and must stay, and no interrupted slot is about to return.
+	// overlaps is true if its successor therefore starts first, whatever the update policy.
+	isLast, overlaps bool
 
 	// failure is a task that has failed in the update or the move that is in progress, or nil.
 	failure *Task

@@ -90,23 +90,23 @@ func TestAStuckTaskServesUntilItsSuccessorDoes(t *testing.T) {
 			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, heldSuccessor, on(2))}},
 		{name: "no task stops for an unresponsive successor", svc: svc(1, updating()),
 			tasks: []Task{newTask(1, 1), newTask(2, 1, heldSuccessor, on(2), isUnresponsive)}},
-		{name: "an update begins with the other slots", svc: svc(2, updating()), want: "2: hold r2",
+		{name: "an update begins with the other slots", svc: svc(2, mayStopLast, updating()), want: "2: hold r2",
 			tasks: []Task{newTask(1, 1, isUnresponsive), newTask(2, 2, on(2))}},
 	} {
 		checkHandover(t, tt)
 	}
 }
 
-func TestAnUpdateKeepsTheLastProgramUntilAnEndedOneIsReplaced(t *testing.T) {
+func TestAnUpdateKeepsTheLastProgramBesideAnUnresponsiveTask(t *testing.T) {
 	t.Parallel()
 	tasks := func(first ...func(*Task)) []Task {
 		return []Task{newTask(1, 1, append(first, isUnresponsive)...), newTask(2, 2, on(2)), newTask(3, 2, heldSuccessor, on(2))}
 	}
 	for _, tt := range []handoverCase{
-		{name: "it will be", svc: svc(2, updating()), tasks: tasks(programEnded)},
-		{name: "it cannot be", svc: svc(2, updating()), tasks: tasks(programEnded), with: noOtherNode, want: "2: stop 2"},
-		{name: "it may serve", svc: svc(2, updating()), tasks: tasks(), want: "2: stop 2"},
-		{name: "it belongs to its node", svc: svc(2, global, updating()), nodes: nodes(nil, nil, drain), tasks: tasks(programEnded), want: "node 2: stop 2"},
+		{name: "that will be replaced", svc: svc(2, updating()), tasks: tasks(programEnded), want: "1: hold r2"},
+		{name: "that cannot be replaced", svc: svc(2, updating()), tasks: tasks(programEnded), with: noOtherNode, want: "1: hold r2"},
+		{name: "that may serve", svc: svc(2, updating()), tasks: tasks(), want: "1: hold r2"},
+		{name: "that belongs to its node", svc: svc(2, global, updating()), nodes: nodes(nil, nil, drain), tasks: tasks(programEnded), want: "node 1: hold r2"},
 	} {
 		checkHandover(t, tt)
 	}

@@ -69,7 +69,7 @@ func TestWhenASuccessorIsGivenUp(t *testing.T) {
 		{name: "a held one that stops delays no other", svc: svc(1, updating()), want: "1: hold r2",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, stoppedJustNow)}},
 		{name: "without a node, after the drain", svc: svc(1), want: "1: stop 3", tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, nowhere)}},
-		{name: "not for a later task without a node, in an update", svc: svc(2, updating()),
+		{name: "not for a later task without a node, in an update", svc: svc(2, mayStopLast, updating()),
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, isPreparing), newTask(4, 2, updated, nowhere)}},
 		{name: "after the drain, also in an update", svc: svc(1, updating()), want: "1: stop 3", tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor)}},
 		{name: "after preparation was turned off", svc: svc(1, updating(), noPreparation), want: "1: stop 3",

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/slot"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -39,20 +40,14 @@ func (p *planner) giveTurns() {
 			}
 		case t.Live() && !t.Placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
-		case t.Live() && t.ProgramEnded && p.replaceable(t):
-			p.recovering = true
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
-		case t.Live() && p.awaitsReturn(t):
-		case t.Withdrawn(): // it may never return, so the others wait only for its replacement
-			if s.Successor.Placed() && !s.Successor.Withdrawn() {
-				p.recovering = true
-			}
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
-		case p.betweenTasks(s), t.Runs():
-			p.recovering = true
 		}
 		drains = drains || s.Incumbent.Leaves()
+	}
+	if p.available() == 1 {
+		p.findLast()
 	}
 	for _, s := range p.wanted {
 		s.anticipates = p.anticipatesLoss(s)
@@ -106,17 +101,10 @@ func (p *planner) unproven(s *plannedSlot) bool {
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
-// interruptions of a drain and an update together. The last serving task waits for a slot that recovers from a loss, and in
-// a drain for any other slot. The minimum of available tasks applies in addition.
+// interruptions of a drain and an update together. The minimum of available tasks applies in addition.
 func (p *planner) mayInterrupt(s *plannedSlot) bool {
-	if !p.maySpare(s.Incumbent) {
-		return false
-	}
 	most := p.rollout.Policy.GetParallelism()
-	if most > 0 && (p.interruptions >= most || p.serving == 1 && p.recovering) {
-		return false
-	}
-	return !s.Incumbent.Leaves() || p.serving > 1 || len(p.wanted) == 1
+	return p.maySpare(s.Incumbent) && (most == 0 || p.interruptions < most)
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
@@ -158,6 +146,9 @@ func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
 			s.hasTurn = true
 			free--
 		}
+	}
+	if blocked > 0 { // a lost slot needs no repair, and is back sooner without a turn
+		queue = slices.DeleteFunc(queue, func(s *plannedSlot) bool { return s.Incumbent.Class == slot.Lost })
 	}
 	give(queue)
 	free -= blocked

@@ -9,11 +9,11 @@ import (
 func TestWhichSlotsDelayAnInterruption(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []handoverCase{
-		{name: "the last task that serves waits for one that starts", svc: svc(2, updating()),
+		{name: "the last task that serves waits for one that starts", svc: svc(2, updating()), want: "1: hold r2",
 			tasks: []Task{newTask(1, 1, isStarting), newTask(2, 2), newTask(4, 2, heldSuccessor)}},
-		{name: "and for one on a silent node", svc: svc(2, updating()), nodes: nodes(nil, unknown),
+		{name: "and for one on a silent node", svc: svc(2, updating()), nodes: nodes(nil, unknown), want: "1: hold r2",
 			tasks: []Task{newTask(1, 1, on(2)), newTask(2, 2), newTask(4, 2, heldSuccessor)}},
-		{name: "but not for a new slot", svc: svc(2, updating()), want: "1: stop 1; 2: make r2", tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor)}},
+		{name: "and for a new slot", svc: svc(2, updating()), want: "2: make r2", tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor)}},
 		{name: "one of two that serve does not wait", svc: svc(3, updating()), want: "2: stop 2",
 			tasks: []Task{newTask(1, 1, isStarting), newTask(2, 2), newTask(3, 3), newTask(4, 2, heldSuccessor)}},
 		{name: "except for an interrupted slot", svc: svc(3, updating()), want: "1: make r1",
@@ -44,7 +44,7 @@ func TestWhenTheNextSlotOfAnUpdateGetsItsTurn(t *testing.T) {
 			tasks: []Task{newTask(1, 1, updated), newTask(2, 2)}},
 		{name: "in a rollback, no delay follows a slot that never changed", svc: svc(2, rollingBack, updateDelay(century)), want: "2: hold r2",
 			tasks: []Task{newTask(1, 1, revision(2)), newTask(2, 2)}},
-		{name: "nor does it wait for the node of such a slot", svc: svc(2, rollingBack, noPreparation), want: "2: stop 2",
+		{name: "nor does it wait for the node of such a slot", svc: svc(2, mayStopLast, rollingBack, noPreparation), want: "2: stop 2",
 			tasks: []Task{newTask(1, 1, revision(2), nowhere), newTask(2, 2)}},
 		{name: "after the update, no delay applies", svc: svc(2, afterUpdate, updateDelay(30)), want: "2: hold r2",
 			tasks: []Task{newTask(1, 1, updated), newTask(2, 2)}},

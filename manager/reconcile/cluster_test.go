@@ -26,6 +26,9 @@ import (
 
 // A testCluster is a test cluster: a store that applies each proposal at once. It must be used under synctest.
 type testCluster struct {
+	// heartbeats is nil unless a test sets it before the start.
+	heartbeats Heartbeats
+
 	t     testing.TB
 	store *store.Store
 	db    *store.DB
@@ -122,7 +125,7 @@ func (tc *testCluster) start() (stop func()) {
 	ctx, cancel := context.WithCancel(tc.t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- New(Config{DB: tc.db, Store: tc.store, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		done <- New(Config{DB: tc.db, Store: tc.store, Heartbeats: tc.heartbeats, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
 	}()
 	stop = sync.OnceFunc(func() {
 		cancel()

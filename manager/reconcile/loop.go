@@ -17,6 +17,7 @@
 //   - It has a task without a node for lack of room, and any task ended.
 //   - It has a task that waits for a cluster volume or must release one, and a cluster volume, one of their users or a
 //     node plugin changed.
+//   - One of its stops waits for a heartbeat, and a heartbeat arrived.
 //
 // A unit expects the versions of the objects that it relies on: the service, the desired
 // state of the tasks that it changes, and the record of the node that it places a task
@@ -39,11 +40,13 @@ import (
 	"github.com/skep-project/skep/manager/store"
 )
 
-// Config configures a Loop. All fields except OnRound are required.
+// Config configures a Loop. All fields except Heartbeats and OnRound are required.
 type Config struct {
 	// DB proposes the changes. It must belong to Store.
 	DB    *store.DB
 	Store *store.Store
+	// Heartbeats confirms that nodes are alive before a stop. If it is nil, the stored state of a node is enough.
+	Heartbeats Heartbeats
 	// OnRound, if set, is called after each round. It receives the number of planned
 	// services, the number of units that conflicted, and the time for planning and
 	// committing.
@@ -83,6 +86,9 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 	w := newWatcher(l.Store)
 	defer w.close()
+	if l.Heartbeats != nil {
+		w.heard = l.Heartbeats.Heard()
+	}
 	pause := time.Duration(0)
 	for ctx.Err() == nil {
 		snap, begin := w.update(), time.Now()

@@ -6,9 +6,10 @@ import (
 	"github.com/skep-project/skep/manager/store"
 )
 
-// Blocked returns why the minimum of available tasks keeps t running on a node that t must leave, or "".
+// Blocked returns why t keeps running on a node that it must leave: for the minimum of its service, or as the last available task.
+// Otherwise it returns "".
 func (p *Preview) Blocked(t *store.Task) string {
-	if p.round.snap.Service(t.Service).GetSpec().GetMinAvailable() == 0 {
+	if p.round.snap.Service(t.Service).GetSpec().GetReplicated() == nil || !p.round.mustLeave(t) {
 		return ""
 	}
 	reasons, known := p.blocked[t.Service]

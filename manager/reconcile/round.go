@@ -55,6 +55,8 @@ type round struct {
 	withUnknownVolumes, withUnknownTasks *silentNodes
 	// lastAddresses belongs to the watcher.
 	lastAddresses map[id.ID]netip.Addr
+	// decidedStops belongs to the watcher too.
+	decidedStops map[id.ID]map[id.ID]time.Time
 
 	// plans contain the changes of tasks, records the changes of services.
 	plans, records batch
@@ -78,12 +80,14 @@ type outcome struct {
 	followsStorage bool
 	// refusals contains, for a global service, the reasons of the nodes that get no new task.
 	refusals map[id.ID]string
+	// decidedStops contains the tasks whose stop needs heartbeats, each with the local time since which the plans ask for them.
+	decidedStops map[id.ID]time.Time
 }
 
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		knownRefuges: make(map[refusalKey][]id.ID), suspects: make(map[id.ID]int64),
+		knownRefuges: make(map[refusalKey][]id.ID), suspects: make(map[id.ID]int64), decidedStops: w.decidedStops,
 		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
 	if len(w.dirty) == 0 {
 		return r

@@ -108,7 +108,7 @@ func portTemplate(force uint64) *modelv1.TaskTemplate {
 
 func (s *sim) randomService(svc *modelv1.Service, t *modelv1.TaskTemplate) {
 	t.Networks = simTemplate(uint64(svc.GetId()[15])).GetNetworks()
-	svc.Spec.Update.Parallelism = uint64(s.rng.IntN(3))
+	svc.Spec.Update.Parallelism, svc.Spec.MayStopLastTask = uint64(s.rng.IntN(3)), svc.GetId()[15]%2 == 1
 	if s.rng.IntN(3) == 0 {
 		svc.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 	}
@@ -253,6 +253,10 @@ func (s *sim) check() {
 		}
 		if other == nil || s.lost[t.ID] || s.lost[other.ID] {
 			continue
+		}
+		inNetworks := len(t.Attachments) > 0 && len(other.Attachments) > 0
+		if inNetworks && t.Slot != 0 && !snap.Service(t.Service).GetSpec().GetMayStopLastTask() {
+			continue // the successor of the last available task starts first
 		}
 		s.t.Fatalf("slot %d has two tasks that may be running: %+v and %+v", t.Slot, t, other)
 	}

@@ -67,6 +67,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		ExcludesAnew:       sp.excludesAnew,
 		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },
 		WritesSameVolume:   sp.writesSameVolume,
+		MayOverlap:         sp.mayOverlap,
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
@@ -79,6 +80,9 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 			}
 			return prospect
 		},
+	}
+	if sp.Heartbeats != nil {
+		s.Heard = func(node, stopOf id.ID) bool { return sp.heard(node, stopOf, o) }
 	}
 	sp.keepNodePlugins(&s, o)
 	return s

@@ -300,6 +300,7 @@ func TestAFaultOfTheNodeOfAnUpdatedTaskDoesNotEndTheDelay(t *testing.T) {
 			runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 				tc.create(1, 2, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 					s.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, Order: tt.order, Delay: int64(time.Hour)}
+					s.Spec.MayStopLastTask = true
 				})
 				f.settleFor(time.Minute)
 				tc.edit(1, portTemplate(1), nil)

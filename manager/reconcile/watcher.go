@@ -48,6 +48,10 @@ type watcher struct {
 	// lastAddresses contains the address that was planned last in each network. The next one
 	// follows it, so an address is reused as late as possible.
 	lastAddresses map[id.ID]netip.Addr
+	// decidedStops contains that field of the last outcome of each service, if it is not empty. A new leader decides again.
+	decidedStops map[id.ID]map[id.ID]time.Time
+	// heard is the channel of Heartbeats, or nil.
+	heard <-chan struct{}
 }
 
 // nodeFacts are the properties of a node that planning needs.
@@ -136,8 +140,8 @@ func newWatcher(s *store.Store) *watcher {
 		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindTeam},
 			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume},
 			store.Key{Kind: store.KindClusterVolume}),
-		storageFollowers: make(map[id.ID]struct{}),
-		dirty:            make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time), stuckAt: make(map[id.ID]time.Time),
+		storageFollowers: make(map[id.ID]struct{}), decidedStops: make(map[id.ID]map[id.ID]time.Time),
+		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time), stuckAt: make(map[id.ID]time.Time),
 		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string), emptier: make(map[id.ID]struct{}),
 	}
 	w.reset(s.Snapshot())
@@ -184,6 +188,11 @@ func (w *watcher) update() *store.Snapshot {
 		w.markServicesOn(snap, node)
 	}
 	clear(w.emptier)
+	select {
+	case <-w.heard: // a busy loop does not reach the select in wait
+		w.markDecidedStops()
+	default:
+	}
 	for service, at := range w.wakes {
 		if !at.After(w.now) {
 			delete(w.wakes, service)
@@ -329,6 +338,10 @@ func (w *watcher) recordOutcome(service id.ID, o outcome) (newRefusals bool) {
 	delete(w.unplaced, service)
 	delete(w.globals, service)
 	delete(w.storageFollowers, service)
+	delete(w.decidedStops, service)
+	if len(o.decidedStops) > 0 {
+		w.decidedStops[service] = o.decidedStops
+	}
 	if o.followsStorage {
 		w.storageFollowers[service] = struct{}{}
 	}
@@ -370,6 +383,8 @@ func (w *watcher) wait(ctx context.Context, pause time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-w.watch.C():
+	case <-w.heard:
+		w.markDecidedStops()
 	case <-due:
 	}
 }

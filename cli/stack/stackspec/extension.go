@@ -230,6 +230,7 @@ func (t *translator) setMinAvailable(at Path, out *Service, text string) {
 	case err != nil:
 		t.fault(at, "%q: want a number of replicas", text)
 	case n == 0:
+		out.Spec.MayStopLastTask = true
 	case out.Spec.GetReplicated() == nil:
 		t.fault(at, "only a service in mode replicated can have a minimum of available tasks")
 	case !out.DefaultReplicas && replicas > 0 && n >= replicas:

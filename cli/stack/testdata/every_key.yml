@@ -77,7 +77,7 @@ services:
     deploy: {mode: global, endpoint_mode: dnsrr}
   db:
     image: db:1
-    x-skep: {exclusive: true}
+    x-skep: {exclusive: true, min-available: 0}
     volumes:
       - {type: cluster, source: disk, target: /data}
   disks:

@@ -6204,7 +6204,8 @@ type TaskView struct {
 	NextAt int64 `protobuf:"varint,10,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
 	// The task has not ended, and its node is drained or does not satisfy its constraints. Only ListTasks sets it.
 	MustLeave bool `protobuf:"varint,11,opt,name=must_leave,json=mustLeave,proto3" json:"must_leave,omitempty"`
-	// Why the min_available of the service keeps this task running, although the task must leave its node. Only ListTasks sets it.
+	// Why this task keeps running, although it must leave its node: the min_available of the service needs the task, or it is the
+	// last available one. Only ListTasks sets it.
 	Blocked       string `protobuf:"bytes,12,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

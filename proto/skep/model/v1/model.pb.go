@@ -6786,10 +6786,13 @@ type ServiceSpec struct {
 	// changes.
 	Exclusive bool `protobuf:"varint,30,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// Planned work does not stop an available task if fewer than this number would be left. Only for a replicated service.
-	// In an update, absent keeps the stored number, and 0 removes the number.
-	MinAvailable  *uint64 `protobuf:"varint,31,opt,name=min_available,json=minAvailable,proto3,oneof" json:"min_available,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// In an update, absent keeps the stored number and may_stop_last_task, and 0 removes the number.
+	MinAvailable *uint64 `protobuf:"varint,31,opt,name=min_available,json=minAvailable,proto3,oneof" json:"min_available,omitempty"`
+	// Planned work may stop the last available task of a service with several replicas. Users set it with a minimum of 0. The
+	// managers clear it if min_available is above 0, and do not store it below its feature level. Older managers always allow that stop.
+	MayStopLastTask bool `protobuf:"varint,1000,opt,name=may_stop_last_task,json=mayStopLastTask,proto3" json:"may_stop_last_task,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ServiceSpec) Reset() {
@@ -6933,6 +6936,13 @@ func (x *ServiceSpec) GetMinAvailable() uint64 {
 		return *x.MinAvailable
 	}
 	return 0
+}
+
+func (x *ServiceSpec) GetMayStopLastTask() bool {
+	if x != nil {
+		return x.MayStopLastTask
+	}
+	return false
 }
 
 type isServiceSpec_Mode interface {
@@ -7321,7 +7331,7 @@ type UpdateStatus struct {
 	ProvenAt int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
 	// Time since which the canaries have passed their monitoring, or 0. It stays while their promotion to all slots runs.
 	WaitsSince int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
-	// Why ServiceSpec.min_available keeps the update from stopping the next task. Empty: it does not.
+	// Why ServiceSpec.min_available or the rule for the last available task keeps the update from stopping the next task. Empty: it does not.
 	Blocked       string `protobuf:"bytes,7,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9483,7 +9493,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a$skep/model/v1/anonymous_volume.proto\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a#skep/model/v1/image_inventory.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a%skep/model/v1/volume_generation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a$skep/model/v1/anonymous_volume.proto\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a#skep/model/v1/image_inventory.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a%skep/model/v1/volume_generation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -10017,7 +10027,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\fR\bpassword\x12%\n" +
 	"\x0eidentity_token\x18\x04 \x01(\fR\ridentityToken\x12%\n" +
-	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xc5\x06\n" +
+	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xfd\x06\n" +
 	"\vServiceSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ServiceSpec.LabelsEntryR\x06labels\x12;\n" +
@@ -10036,7 +10046,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x123\n" +
 	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleR\bschedule\x12\x1c\n" +
 	"\texclusive\x18\x1e \x01(\bR\texclusive\x12(\n" +
-	"\rmin_available\x18\x1f \x01(\x04H\x01R\fminAvailable\x88\x01\x01\x1a9\n" +
+	"\rmin_available\x18\x1f \x01(\x04H\x01R\fminAvailable\x88\x01\x01\x126\n" +
+	"\x12may_stop_last_task\x18\xe8\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x0fmayStopLastTask\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
@@ -10809,6 +10820,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_image_inventory_proto_init()
 	file_skep_model_v1_image_trust_proto_init()
 	file_skep_model_v1_job_proto_init()
+	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_logging_proto_init()
 	file_skep_model_v1_mount_proto_init()
 	file_skep_model_v1_rotation_proto_init()
