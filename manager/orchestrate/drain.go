@@ -82,7 +82,7 @@ func (p *planner) leaving(n Node) Prospect {
 func (p *planner) drainProgress(s *plannedSlot) progress {
 	switch t := s.Incumbent; {
 	case !t.Leaves():
-		if s.interrupted() && p.betweenTasks(s) || t.Runs() && p.pausesAfter(t.RanAt) {
+		if p.betweenTasks(s) || t.Runs() && p.pausesAfter(t.RanAt) {
 			return inProgress
 		}
 		return done

@@ -197,3 +197,16 @@ func TestADrainOfANodeThatIsDownLeavesTheMinimumIfNoOtherNodeTakesTheTask(t *tes
 	checkHandover(t, handoverCase{name: "no other node", svc: svc(2, minAvailable(1)), nodes: drained, prospect: NoNode, tasks: tasks(), want: "1: hold r1; 2: hold r1"})
 	checkHandover(t, handoverCase{name: "another node", svc: svc(2, minAvailable(1)), nodes: drained, tasks: tasks(), want: "1: make r1, stop 1; 2: make r1, stop 2"})
 }
+
+func TestAReplacementThatHasANodeTakesNoRoomFromADrain(t *testing.T) {
+	t.Parallel()
+	movable := func(t *Task) { t.Kept, t.Movable = true, true }
+	checkHandover(t, handoverCase{name: "both are being prepared", svc: svc(2), nodes: nodes(drainFor(60), nil, down), want: "2: mark 4",
+		tasks: []Task{newTask(1, 1), newTask(2, 2, on(3), movable), newTask(3, 1, drainSuccessor, isPreparing), newTask(4, 2, drainSuccessor, isPreparing)}})
+}
+
+func TestATaskThatOutlastsTheLossOfItsNodeDoesNotOutlastItsRemoval(t *testing.T) {
+	t.Parallel()
+	checkHandover(t, handoverCase{name: "a removed node", svc: svc(1), with: func(s *Situation) { s.OutlastsLoss = true },
+		tasks: []Task{newTask(1, 1, on(7))}, want: "1: make r1, stop 1"})
+}

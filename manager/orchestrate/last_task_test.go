@@ -171,8 +171,8 @@ func TestAStopThatOneLostNodeWouldMakeUnsafeWaitsForHeartbeats(t *testing.T) {
 		{handoverCase{name: "also without a minimum", svc: svc(2), nodes: nodes(drainFor(60)), prospect: NoNode, tasks: pair(), want: "1: stop 1"}, "1: hold r1", []byte{3}},
 		{handoverCase{name: "but not at its deadline", svc: svc(2), nodes: nodes(drainFor(-1)), tasks: pair(), want: "1: stop 1"}, "1: stop 1", nil},
 		{handoverCase{name: "a minimum of 0", svc: svc(2, updating(), mayStopLast), tasks: pair(held), want: "1: stop 1"}, "1: stop 1", nil},
-		{handoverCase{name: "the stop of a task that does not count", svc: svc(2, updating()), want: "1: stop 1",
-			tasks: []Task{newTask(1, 1, isCutOff), newTask(2, 2, on(3), revision(2)), held}}, "1: stop 1", nil},
+		{handoverCase{name: "the stop of a task that does not count", svc: svc(3, updating()), want: "1: stop 1",
+			tasks: []Task{newTask(1, 1, isCutOff), newTask(2, 2, revision(2)), newTask(3, 3, on(3), revision(2)), held}}, "1: stop 1", nil},
 	} {
 		answers := tt.handoverCase
 		answers.tasks = slices.Clone(tt.tasks)
@@ -207,23 +207,21 @@ func (h *history) checkLastTask(r Result, before map[uint64]bool) {
 			heard[t.Slot] = true
 		}
 	}
-	if slices.ContainsFunc(r.Slots, func(plan SlotPlan) bool {
-		return slices.ContainsFunc(plan.Updates, func(u TaskUpdate) bool { return u.Desired == taskstate.Remove })
-	}) {
-		return // scaling
-	}
+	var stopped *Task
 	for _, plan := range r.Slots {
 		for _, u := range plan.Updates {
 			t := h.task(u.Task)
 			n := h.Nodes[t.Node]
 			stopsSlot := u.Desired == taskstate.Shutdown && taskstate.Available(t.Observed, t.Readiness) && n.ready() && before[t.Slot] && !after[t.Slot]
-			exempt := rollout.Of(h.Service).Policy.GetParallelism() == 0 && !n.drained() || n.drained() && n.LeaveBy <= h.Now.UnixNano()
-			if !stopsSlot || exempt {
-				continue
-			}
-			if needed := min(max(int(spec.GetMinAvailable()), 1), len(after)); len(after) == 0 || len(heard) < needed {
-				h.t.Fatalf("the stop of %+v leaves %d available tasks, of which %d have a heartbeat: %s", t, len(after), len(heard), show(r))
+			switch {
+			case u.Desired == taskstate.Remove && before[t.Slot], stopsSlot && !n.drained() && rollout.Of(h.Service).Policy.GetParallelism() == 0:
+				return // scaling and an update of all slots may stop the task that another stop of the plan has left
+			case stopsSlot && (!n.drained() || n.LeaveBy > h.Now.UnixNano()):
+				stopped = t
 			}
 		}
+	}
+	if needed := min(max(int(spec.GetMinAvailable()), 1), len(after)); stopped != nil && (len(after) == 0 || len(heard) < needed) {
+		h.t.Fatalf("the stop of %+v leaves %d available tasks, of which %d have a heartbeat: %s", stopped, len(after), len(heard), show(r))
 	}
 }

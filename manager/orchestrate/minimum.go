@@ -77,7 +77,7 @@ func (p *planner) countAvailable() (available, returning uint64) {
 		switch {
 		case p.counts(s.Incumbent):
 			available++
-		case s.interrupted() && !s.onFaultyNode && p.betweenTasks(s):
+		case !s.onFaultyNode && p.betweenTasks(s):
 			returning++
 		}
 	}

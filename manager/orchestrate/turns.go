@@ -41,7 +41,7 @@ func (p *planner) giveTurns() {
 		case t.Live() && !t.Placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
-		case p.betweenTasks(s) && s.interrupted():
+		case p.betweenTasks(s):
 			p.interruptions++
 		}
 		drains = drains || s.Incumbent.Leaves()
@@ -82,11 +82,11 @@ func (s *plannedSlot) interrupted() bool {
 	return s.Incumbent != nil && s.Incumbent.Interrupted && !s.Incumbent.EndedByItself() && !s.Incumbent.Withdrawn()
 }
 
-// betweenTasks reports whether s has no running task, and waits only for a stop or a start. No other empty slot delays
-// planned work, because it can stay empty for ever.
+// betweenTasks reports whether planned work has interrupted s, and s waits only for a stop or a start. No other empty slot uses
+// up the parallelism, because it can stay empty for ever.
 func (p *planner) betweenTasks(s *plannedSlot) bool {
 	switch t := s.Incumbent; {
-	case t == nil, t.Runs(), t.EndedByItself():
+	case !s.interrupted(), t.Runs():
 		return false
 	case t.Live():
 		return t.Placed()

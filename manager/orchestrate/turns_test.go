@@ -22,6 +22,8 @@ func TestWhichSlotsDelayAnInterruption(t *testing.T) {
 			tasks: []Task{newTask(1, 0, stoppedJustNow, isInterrupted), newTask(2, 0, on(2)), newTask(4, 0, heldSuccessor, on(2))}},
 		{name: "but not afterwards", svc: svc(0, global, updating()), nodes: nodes(pause, nil, pause), want: "node 2: stop 2",
 			tasks: []Task{newTask(1, 0, shutDown, isInterrupted), newTask(2, 0, on(2)), newTask(4, 0, heldSuccessor, on(2))}},
+		{name: "unless it has a successor", svc: svc(0, global, updating()), nodes: nodes(pause), want: "node 1: take 5",
+			tasks: []Task{newTask(1, 0, shutDown, isInterrupted), newTask(2, 0, on(2)), newTask(3, 0, on(3)), newTask(4, 0, heldSuccessor, on(2)), newTask(5, 0, heldSuccessor)}},
 		{name: "a drain waits for a task without proof", svc: svc(2, updating(monitored(30))), nodes: nodes(drainFor(60)),
 			tasks: []Task{newTask(1, 1, updated, on(2)), newTask(2, 2), newTask(4, 2, drainSuccessor)}},
 		{name: "but not after the proof", svc: svc(2, updating(monitored(30)), proven), nodes: nodes(drainFor(60)), want: "2: stop 2",
