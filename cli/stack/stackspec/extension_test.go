@@ -67,7 +67,9 @@ func TestAMinimumMustBeLessThanTheReplicasOfTheFile(t *testing.T) {
 
 func TestAMinimumOf0LetsTheLastTaskStop(t *testing.T) {
 	t.Parallel()
-	stack := translate(web(func(s *types.ServiceConfig) { s.Extensions = types.Extensions{"x-skep": map[string]any{"min-available": "0"}} }))
+	stack := translate(web(func(s *types.ServiceConfig) {
+		s.Extensions = types.Extensions{"x-skep": map[string]any{"min-available": "0"}}
+	}))
 	if got := stack.Services[0].Spec; len(stack.Faults) > 0 || !got.GetMayStopLastTask() {
 		t.Errorf("got %v with the faults %v, want may_stop_last_task", got, stack.Faults)
 	}
