@@ -230,8 +230,7 @@ func (a raftAdapter) StaleOK(context.Context) error {
 		return rpc.RefuseRemoved()
 	}
 	if f.Silence > maxStaleness {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this manager has been out of contact with the quorum for %v, and answers stale reads for only %v",
-			f.Silence.Round(time.Second), maxStaleness), "bring managers back, or start a new cluster from this one: ctl swarm init --force-new-cluster")
+		return rpc.RefuseOutOfContact(f.Silence, maxStaleness)
 	}
 	return nil
 }

@@ -107,6 +107,18 @@ func RefuseLeftBehind() error {
 // IsLeftBehind reports whether err is that of RefuseLeftBehind.
 func IsLeftBehind(err error) bool { return HintOf(err) == leftBehindHint }
 
+// outOfContactHint is the hint of RefuseOutOfContact. Clients recognise the refusal by it, so it must not change.
+const outOfContactHint = "bring managers back, or start a new cluster from this one: ctl swarm init --force-new-cluster"
+
+// RefuseOutOfContact returns the error of a manager that has been without a quorum for too long to answer stale reads.
+func RefuseOutOfContact(silence, limit time.Duration) error {
+	return Refuse(Errorf(errdefs.ErrUnavailable, "this manager has been out of contact with the quorum for %v, and answers stale reads for only %v",
+		silence.Round(time.Second), limit), outOfContactHint)
+}
+
+// IsOutOfContact reports whether err is a result of RefuseOutOfContact.
+func IsOutOfContact(err error) bool { return HintOf(err) == outOfContactHint }
+
 // RefuseRemoved returns the error of a manager that was removed while it was off. It has no quorum, so clients
 // try the other managers.
 func RefuseRemoved() error {
