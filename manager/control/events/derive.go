@@ -5,6 +5,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -54,6 +55,8 @@ type eventBuilder struct {
 	out           []bufferedEvent
 	// by is the user who has asked for the current change, or "".
 	by string
+	// automatic is true if no caller has asked for the current change.
+	automatic bool
 	// lastDetails caches the last value, because most tasks of an index belong to one
 	// service.
 	lastDetails *taskDetails
@@ -64,7 +67,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 	eb := &eventBuilder{before: before, after: after, index: after.Index(), at: after.LogTime().UnixNano()}
 	seen := make(map[id.ID]bool, len(changes)) // an object that changed twice gets one event for both changes
 	for _, c := range changes {
-		eb.by = userOf(c.Initiator)
+		eb.by, eb.automatic = userOf(c.Initiator), c.Initiator == nil || c.Initiator.GetWho() == audit.Swarm
 		switch c.Kind {
 		case store.KindNote:
 			eb.note(c.Note)

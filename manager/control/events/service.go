@@ -1,11 +1,15 @@
 package events
 
 import (
+	"slices"
+	"strings"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -61,6 +65,7 @@ func (eb *eventBuilder) serviceEdit(x id.ID, old, svc *modelv1.Service) {
 		turn = ""
 	}
 	if eb.edited(old, svc, attributes) || was != is && turn == "" {
+		eb.addCause(old, svc, attributes)
 		eb.add(serviceEntry(x, svc), "update", "", attributes)
 	}
 	if turn != "" {
@@ -81,12 +86,32 @@ func (eb *eventBuilder) edited(old, svc *modelv1.Service, attributes map[string]
 		addChange(attributes, "replicas", decimal(a.GetReplicas()), decimal(b.GetReplicas()))
 	}
 	addLabelChanges(attributes, old.GetSpec().GetLabels(), svc.GetSpec().GetLabels())
+	changed := servicespec.ChangedInSpec(old.GetSpec(), svc.GetSpec())
 	if old.GetTarget() != svc.GetTarget() {
+		changed = slices.Concat(servicespec.ChangedInTemplate(template(eb.before, old), template(eb.after, svc)), changed)
 		addChange(attributes, "revision", decimal(old.GetTarget()), decimal(svc.GetTarget()))
 		addChange(attributes, "image", image(eb.before, old), image(eb.after, svc))
 	}
+	if len(changed) > 0 {
+		attributes["changed"] = strings.Join(changed, ", ")
+	}
 	addChange(attributes, "canaries", decimal(rollout.Of(old).Canaries), decimal(rollout.Of(svc).Canaries))
 	return old.GetTarget() != svc.GetTarget() || old.GetCanaries() != svc.GetCanaries() || !proto.Equal(old.GetSpec(), svc.GetSpec())
+}
+
+// addCause says that a change is a rollback or a balance, and whether the swarm has begun it by itself.
+func (eb *eventBuilder) addCause(old, svc *modelv1.Service, attributes map[string]string) {
+	switch {
+	case old.GetTarget() != svc.GetTarget() && svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
+		attributes["cause"] = "rollback"
+	case len(old.GetMoves()) == 0 && len(svc.GetMoves()) > 0:
+		attributes["cause"] = "balance"
+	default:
+		return
+	}
+	if eb.automatic {
+		attributes["automatic"] = "true"
+	}
 }
 
 func updateState(u modelv1.UpdateState) string {
@@ -97,11 +122,15 @@ func updateState(u modelv1.UpdateState) string {
 }
 
 func image(snap *store.Snapshot, svc *modelv1.Service) string {
+	return template(snap, svc).GetContainer().GetImage()
+}
+
+func template(snap *store.Snapshot, svc *modelv1.Service) *modelv1.TaskTemplate {
 	x, err := id.FromBytes(svc.GetId())
 	if err != nil {
-		return ""
+		return nil
 	}
-	return snap.Revision(x, svc.GetTarget()).GetTemplate().GetContainer().GetImage()
+	return snap.Revision(x, svc.GetTarget()).GetTemplate()
 }
 
 func mode(svc *modelv1.Service) string {
