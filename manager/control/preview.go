@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -28,14 +29,24 @@ func (s *Server) PreviewService(ctx context.Context, msg *controlv1.PreviewServi
 		return nil, err
 	}
 	x, image := id.Of(svc.GetId()), s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg.GetUpdate()))
-	after, err := snap.Try(func(tx *store.Tx) error {
-		_, _, err := applyUpdate(tx, x, msg.GetUpdate(), image)
+	var warnings []string
+	after, err := snap.Try(func(tx *store.Tx) (err error) {
+		_, warnings, err = applyUpdate(tx, x, msg.GetUpdate(), image)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.PreviewServiceResponse{Effects: effectsOf(after, []id.ID{x}, func(reconcile.Step) bool { return true })}, nil
+	effects := effectsOf(after, []id.ID{x}, func(reconcile.Step) bool { return true })
+	return &controlv1.PreviewServiceResponse{Effects: append(warningEffects(warnings, volumes.PreviewWarnings(snap, after, x)), effects...)}, nil
+}
+
+// warningEffects returns the warnings that the answer to a change would have, so that a user sees them before the change.
+func warningEffects(lists ...[]string) (effects []*controlv1.Effect) {
+	for _, text := range slices.Concat(lists...) {
+		effects = append(effects, &controlv1.Effect{Text: "Warning: " + text + ".", Problem: true})
+	}
+	return effects
 }
 
 // PreviewNode returns what another availability of a node would do to tasks, by the end of any deadline.

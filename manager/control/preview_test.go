@@ -136,3 +136,15 @@ func TestThePreviewOfADrainCountsTheRoomForAllTasks(t *testing.T) {
 		}
 	})
 }
+
+func TestAPreviewHasTheWarningsOfItsChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPreviewWorld(t)
+		got, err := w.previewWeb(func(req *controlv1.UpdateServiceRequest) {
+			req.Template.Placement.Constraints = []string{"engine.labels.disk!=slow"}
+		})
+		if want := "!Warning: service web is placed by"; err != nil || !strings.HasPrefix(got, want) {
+			t.Errorf("got %q and %v, want %q first", got, err, want)
+		}
+	})
+}

@@ -72,9 +72,23 @@ func (s *Server) ChangeService(ctx context.Context, msg request.Message, prepare
 	})
 	snap := s.snapshot() // it shows which of the new pins have data, which decides the hints
 	if svc := snap.Service(a.Object); err == nil && revised && svc != nil {
-		aboutData = slices.Concat(pinWarnings(snap, svc), separateVolumeWarnings(snap, svc), unpinnedWarnings(snap, svc), left, aboutData)
+		aboutData = slices.Concat(targetWarnings(snap, svc), left, aboutData)
 	}
 	return a, aboutData, err
+}
+
+// PreviewWarnings returns the warnings that ChangeService would give for a change of the service x, except those for which it
+// asks the nodes.
+func PreviewWarnings(before, after *store.Snapshot, x id.ID) []string {
+	if before.Service(x).GetTarget() == after.Service(x).GetTarget() {
+		return nil
+	}
+	return slices.Concat(targetWarnings(after, after.Service(x)), leftPinWarnings(before, after, x))
+}
+
+// targetWarnings returns the warnings about the volumes in the target revision of a service.
+func targetWarnings(snap *store.Snapshot, svc *modelv1.Service) []string {
+	return slices.Concat(pinWarnings(snap, svc), separateVolumeWarnings(snap, svc), unpinnedWarnings(snap, svc))
 }
 
 // changeAndPin makes the change of ChangeService. The warnings are those of the search for data.

@@ -3132,12 +3132,12 @@ func (x *PreviewServiceResponse) GetEffects() []*Effect {
 	return nil
 }
 
-// Effect is what the first step of a change would do to some tasks. Empty list: no task would start or stop.
+// Effect is what the first step of a change would do to some tasks, or a warning that the change would cause.
 type Effect struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One sentence, for example "web.3 and web.4 start on dev02."
 	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	// The tasks would not run.
+	// The tasks would not run, or the text is a warning.
 	Problem       bool `protobuf:"varint,2,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
