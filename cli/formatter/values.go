@@ -250,3 +250,6 @@ func FIPS(on bool, module string) string {
 	}
 	return word + " (Go Cryptographic Module " + module + ")"
 }
+
+// AdvisoryChecks returns the checks of a swarm that the managers run only on request.
+func AdvisoryChecks() []string { return []string{"volume-backups", "node-loss", "registry-loss"} }

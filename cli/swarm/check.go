@@ -62,7 +62,7 @@ type finding struct {
 }
 
 // advisoryChecks set no exit code, because their findings are usual in a swarm that is secure, such as a pinned database.
-var advisoryChecks = []string{"volume-backups", "node-loss", "registry-loss"}
+var advisoryChecks = formatter.AdvisoryChecks()
 
 // unskipped returns the advisory checks that the managers must run. In a large swarm, node-loss takes seconds.
 func unskipped(skip []string) []string {

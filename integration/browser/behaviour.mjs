@@ -30,9 +30,34 @@ await check('nothing moves under the pointer, and the list follows when it has l
   await page.hover('#nodes');
   await control('down/edit/node-joins');
   await shows('#views', 'Nodes 13');
+  await shows('#live', 'Paused');
   assert.equal(await page.locator('#n-a1').count(), 0);
   await page.hover('h1');
   await shows('#n-a1', 'a1');
+  assert.deepEqual(await texts('#live'), ['Live']);
+});
+
+await check('a list also follows under a pointer that rests, and the figures do at once', async () => {
+  await page.hover('#nodes');
+  await control('down/edit/second-node-joins');
+  await shows('#n-a2', 'a2');
+  await page.hover('#facts');
+  await page.evaluate(() => new MutationObserver(() => window.paused ||= document.querySelector('#live').textContent === 'Paused')
+    .observe(document.querySelector('#live'), {childList: true}));
+  await control('down/edit/third-node-joins');
+  await shows('#facts', 'of 15 ready');
+  assert.ok(!await page.evaluate(() => window.paused));
+});
+
+await check('a stream that hangs is not live', async () => {
+  const other = await Tab.open(browser);
+  await other.page.clock.install();
+  await other.go('empty', '/');
+  await other.page.waitForFunction(() => stream.readyState === EventSource.OPEN);
+  await other.page.route('**/live/**', () => {}); // the next connection gets no answer
+  await other.page.clock.fastForward(16_000);
+  await other.page.locator('#live', {hasText: 'Not live'}).waitFor();
+  await other.page.context().close();
 });
 
 await check('the first line changes under the pointer, and the last state is grey', async () => {
@@ -102,6 +127,14 @@ await check('a dialog scales a service, and its command and effects follow the n
   assert.equal(JSON.parse(await control('healthy/changes')).spec.replicated.replicas, '15');
 });
 
+await check('a warning after a change keeps the case of a name', async () => {
+  const other = await Tab.open(browser);
+  await other.go('crowded', '/nodes/m1/drain');
+  await other.page.click('button.main');
+  await other.page.getByText(/Warning: pg\.1 has/).waitFor();
+  await other.page.context().close();
+});
+
 await check('environment variables are hidden until they are clicked', async () => {
   assert.ok(!await page.isVisible('text=MODE=production'));
   await page.click('#environment summary');
@@ -137,6 +170,23 @@ await check('/ is the search of the logs', async () => {
   await key('/');
   await page.keyboard.type('TIMEOUT\n');
   await shows('h1', '9 of 12 matches come from shop_checkout.');
+});
+
+await check('the head of a search follows new lines', async () => {
+  await tab.go('weak', '/logs?in=shop&q=%3Cb%3E');
+  await shows('h1', 'No line matches.');
+  await control('weak/edit/1000-lines');
+  await shows('h1', 'All 1,000 matches come from shop_api.');
+});
+
+await check('the findings return with the quorum', async () => {
+  await control('weak/edit/all-silent');
+  await tab.go('weak', '/security');
+  await shows('h1', 'The swarm has no leader.');
+  await page.reload();
+  await control('weak/edit/none-silent');
+  await shows('#findings', 'node-loss');
+  await shows('#users', 'on-call');
 });
 
 await check('the page of teams follows their use', async () => {

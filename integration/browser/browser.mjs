@@ -52,13 +52,18 @@ export const pages = [
   ['overview-no-leader', 'no-leader', '/'], ['overview-no-answer', 'no-answer', '/'], ['overview-empty', 'empty', '/'],
   ['overview-large', 'large', '/'], ['teams', 'member', '/teams'], ['nodes-member', 'member', '/nodes'],
   ['nodes-storage', 'storage', '/nodes'],
-  ['security', 'weak', '/security'],
+  ['security', 'weak', '/security'], ['overview-out-of-contact', 'out-of-contact', '/'],
 ];
 
 // extremes are further pages that must fit their window.
 export const extremes = [
   ['large-network', 'large', '/network'], ['large-service', 'large', '/services/team40_api'],
   ...['', 'nodes', 'network', 'logs', 'events'].map(view => [`long-${view || 'overview'}`, 'long-names', `/${view}`]),
+  ['crowded-overview', 'crowded', '/'], ['crowded-stack', 'crowded', '/stacks/shop'], ['crowded-network', 'crowded', '/network'], ['crowded-events', 'crowded', '/events'],
+  ['crowded-drain', 'crowded', '/nodes/m1', 'Drain'], ['crowded-rollback', 'crowded', '/services/shop_web', 'Roll back'],
+  ['crowded-restart', 'crowded', '/services/shop_idle', 'Restart'], ['crowded-node', 'crowded', '/nodes/w01'],
+  ['crowded-matches', 'crowded', '/logs?q=GET'], ['crowded-long-line', 'crowded', '/logs?q=needle'], ['overview-removed-user', 'removed-user', '/'],
+  ['leaderless-overview', 'leaderless', '/'], ['leaderless-events', 'leaderless', '/events'],
   ['long-stack', 'long-names', `/stacks/${long}`], ['long-service', 'long-names', `/services/${long}_${long}`], ['long-node', 'long-names', `/nodes/${'w'.repeat(63)}`],
 ];
 

@@ -30,20 +30,37 @@ func TestScreens(t *testing.T) { run(t, "screens.mjs") }
 
 // edits are the changes that a script can ask for.
 var edits = map[string]func(*uitest.Swarm){
-	"task-runs": func(s *uitest.Swarm) { s.Replace("shop_web", 10, "w06", taskstate.Running, uitest.Ago(0)) },
-	"node-joins": func(s *uitest.Swarm) {
-		s.AddNode("a1")
-		s.Event(uitest.Ago(0), "node", "create", "a1", "")
-	},
-	"quorum-ends":     func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 2*time.Second, true },
-	"quorum-returns":  func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 0, false },
-	"service-changes": func(s *uitest.Swarm) { s.Event(uitest.Ago(0), "service", "update", "shop_api", "") },
-	"team-shrinks":    func(s *uitest.Swarm) { *s.Teams[0].Use.MemoryBytes /= 2 },
+	"task-runs":         func(s *uitest.Swarm) { s.Replace("shop_web", 10, "w06", taskstate.Running, uitest.Ago(0)) },
+	"node-joins":        joins("a1"),
+	"second-node-joins": joins("a2"),
+	"third-node-joins":  joins("a3"),
+	"all-silent":        silence(time.Minute),
+	"none-silent":       silence(0),
+	"quorum-ends":       func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 2*time.Second, true },
+	"quorum-returns":    func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 0, false },
+	"service-changes":   func(s *uitest.Swarm) { s.Event(uitest.Ago(0), "service", "update", "shop_api", "") },
+	"team-shrinks":      func(s *uitest.Swarm) { *s.Teams[0].Use.MemoryBytes /= 2 },
 	"1000-lines": func(s *uitest.Swarm) {
 		for range 1000 {
 			s.Log(s.Task("shop_api", 1), uitest.Ago(0)+int64(len(s.Lines)), fmt.Sprint("<b>line</b> ", len(s.Lines)))
 		}
 	},
+}
+
+func joins(node string) func(*uitest.Swarm) {
+	return func(s *uitest.Swarm) {
+		s.AddNode(node)
+		s.Event(uitest.Ago(0), "node", "create", node, "")
+	}
+}
+
+// silence sets for how long each manager has had no contact with the quorum.
+func silence(d time.Duration) func(*uitest.Swarm) {
+	return func(s *uitest.Swarm) {
+		for _, m := range s.Managers {
+			m.Silence = d
+		}
+	}
 }
 
 // run serves each swarm and runs a script. The script gets the URL of a server with links, edits and changes.

@@ -10,6 +10,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/ui/state"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -19,6 +21,8 @@ import (
 type Target struct {
 	Service *state.Service
 	Node    *state.Node
+	// HasFloatingAddresses is true if the swarm of the node has some.
+	HasFloatingAddresses bool
 	// Number is what the user has typed into the form so far, or nil.
 	Number *uint64
 }
@@ -112,6 +116,14 @@ func all(t Target) []*Action {
 // fixed returns the Plan function of an action whose effects follow from the state.
 func fixed(plan func(Target) Plan) func(context.Context, controlv1.ControlClient, Target) (Plan, error) {
 	return func(_ context.Context, _ controlv1.ControlClient, t Target) (Plan, error) { return plan(t), nil }
+}
+
+// withoutPreview is the effect of a change about which the managers have not answered.
+func withoutPreview(err error) Effect {
+	if errdefs.IsInvalidArgument(err) || errdefs.IsFailedPrecondition(err) {
+		return Effect{Risk, "The managers will refuse this: " + err.Error() + "."}
+	}
+	return Effect{Risk, "The managers have not said what else would happen, so this list can be incomplete."}
 }
 
 // previewed returns the effects that the managers have found.

@@ -2,6 +2,7 @@ package action
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -10,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -41,6 +43,11 @@ func availability(label, name, value string, to modelv1.Availability, effects fu
 			req := &controlv1.PreviewNodeRequest{Ref: formatter.ID(n.GetNode().GetId()), Availability: to, Deadline: deadlineFor(to)}
 			if resp, err := api.PreviewNode(ctx, req); err == nil {
 				p.Effects = slices.Concat(minimumEffects(resp), previewed(resp.GetEffects()), p.Effects[len(p.Effects)-1:])
+			} else {
+				p.Effects = append(p.Effects, withoutPreview(err))
+			}
+			if to == modelv1.Availability_AVAILABILITY_DRAIN {
+				p.Effects = append(dataEffects(n), p.Effects...)
 			}
 			return p, nil
 		},
@@ -70,6 +77,41 @@ func minimumEffects(resp *controlv1.PreviewNodeResponse) (effects []Effect) {
 		effects = append(effects, Effect{Risk, "The drain ignores a minimum: " + text + "."})
 	}
 	return effects
+}
+
+// dataEffects names the data that the tasks of a drained node would leave behind. A task with a pinned volume is left out,
+// because it waits for its node.
+func dataEffects(n *state.Node) (effects []Effect) {
+	tasks, data := map[*state.Service][]string{}, map[*state.Service][]string{}
+	var services []*state.Service
+	for _, s := range n.Slots {
+		if s.Service.IsGlobal() || s.Phase == state.Done || len(s.Task.GetTask().GetVolumes()) > 0 {
+			continue
+		}
+		if tasks[s.Service] = append(tasks[s.Service], s.Name()); len(tasks[s.Service]) == 1 {
+			services, data[s.Service] = append(services, s.Service), localData(s.Service)
+		}
+	}
+	for _, svc := range services {
+		if names := tasks[svc]; len(data[svc]) > 0 {
+			effects = append(effects, Effect{Risk, fmt.Sprintf("The data in %s stays on %s. If %s %s on another node, %s without that data.",
+				summary.List(data[svc]), n.Name, summary.List(names), summary.Verb(len(names), "starts", "start"), summary.Verb(len(names), "it starts", "they start"))})
+		}
+	}
+	return effects
+}
+
+// localData names the places on a node's disk to which the tasks of a service write.
+func localData(s *state.Service) (places []string) {
+	for _, m := range state.Where(s.GetTemplate().GetContainer().GetMounts(), volumespec.Writes) {
+		switch {
+		case volumespec.IsLocal(m):
+			places = append(places, "volume "+m.GetSource())
+		case m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND:
+			places = append(places, "the host path "+m.GetSource())
+		}
+	}
+	return places
 }
 
 func drainEffects(n *state.Node) (effects []Effect) {
@@ -103,10 +145,15 @@ var removeNode = &Action{
 	applies: func(t Target) bool { return t.Node.Presence == state.Down && t.Node.GetManager() == nil },
 	Plan: fixed(func(t Target) Plan {
 		n := t.Node
-		return Plan{Question: "Remove " + n.Name + " from the swarm?", Verb: "Remove " + n.Name, Command: "ctl node rm " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(), Effects: []Effect{
+		p := Plan{Question: "Remove " + n.Name + " from the swarm?", Verb: "Remove " + n.Name, Command: "ctl node rm " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(), Effects: []Effect{
 			{Fact, "Do this only if " + n.Name + " will not come back. When its host starts again, it returns by itself."},
 			{Risk, "After the removal, it needs a join token to return."},
+			{Fact, "Its volumes stay on its disk. The managers refuse the removal if a service still needs that data."},
 		}}
+		if t.HasFloatingAddresses {
+			p.Effects = append(p.Effects, Effect{Risk, "If " + n.Name + " is a candidate for a floating address, that address can lose its last candidate, and ports can open or close there."})
+		}
+		return p
 	}),
 	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
 		if t.Node.GetNode().GetMeta().GetVersion() != f.Version { // the request has no version, and the name can be that of another node

@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -79,10 +83,30 @@ var rollBack = &Action{
 		}
 		return Plan{
 			Question: fmt.Sprintf("Roll back %s to %s?", v.Name, to), Verb: "Roll back", Command: "ctl service rollback " + v.Name, Version: version(v),
-			Effects: replacement(v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback()),
+			Effects: append(returning(v), replacement(v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback())...),
 		}
 	}),
 	Do: update(setRollback),
+}
+
+// returning says which settings a rollback restores, and which it keeps.
+func returning(v *state.Service) (effects []Effect) {
+	now, previous := v.GetTemplate(), v.GetPreviousTemplate()
+	if from, to := now.GetContainer().GetImage(), previous.GetContainer().GetImage(); from != to {
+		withDigest := formatter.Image(from, false) == formatter.Image(to, false)
+		effects = append(effects, Effect{Moves, fmt.Sprintf("The image returns from %s to %s.", formatter.Image(from, withDigest), formatter.Image(to, withDigest))})
+	}
+	changed := state.Where(servicespec.ChangedInTemplate(now, previous), func(name string) bool { return name != servicespec.ForcedRestart })
+	if len(changed) > 0 {
+		effects = append(effects, Effect{Moves, "These settings return to their previous values: " + strings.Join(changed, ", ") + "."})
+	}
+	if len(effects) == 0 {
+		effects = []Effect{{Fact, "The previous settings of the tasks are the same as the current ones."}}
+	}
+	if ports := v.Spec().GetPorts(); len(ports) > 0 {
+		effects = append(effects, Effect{Risk, "The published ports stay open, even if the last update has added them: " + formatter.Ports(ports) + "."})
+	}
+	return append(effects, Effect{Fact, "The number of tasks, the labels of the service, and its policies for updates and restarts do not change."})
 }
 
 func setRollback(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
@@ -111,10 +135,7 @@ var removeService = &Action{
 	Name: "remove", Label: "Remove", Need: rpcv1.Need_NEED_OPERATE, Dangerous: true, applies: stays,
 	Plan: fixed(func(t Target) Plan {
 		v := t.Service
-		return Plan{Question: "Remove " + v.Name + "?", Verb: "Remove " + v.Name, Command: "ctl service rm " + v.Name, Version: version(v), Effects: []Effect{
-			{Risk, summary.Count(v.Up(), "task") + summary.Verb(v.Up(), " stops", " stop") + ", and the settings of the service are deleted. This cannot be undone."},
-			{Fact, "Its named volumes, secrets and configs stay."},
-		}}
+		return Plan{Question: "Remove " + v.Name + "?", Verb: "Remove " + v.Name, Command: "ctl service rm " + v.Name, Version: version(v), Effects: removal(v)}
 	}),
 	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
 		if stays(t) && version(t.Service) != f.Version { // the request has no version, and the name can be that of a new service
@@ -125,7 +146,18 @@ var removeService = &Action{
 	},
 }
 
-// maxListedMoves limits the moves that the plan of a balance names. It counts the others.
+func removal(v *state.Service) (effects []Effect) {
+	if up := v.Up(); up > 0 {
+		effects = append(effects, Effect{Risk, summary.Count(up, "task") + summary.Verb(up, " stops.", " stop.")})
+	}
+	effects = append(effects, Effect{Risk, "The settings of the service and the logs of its tasks are deleted. This cannot be undone."})
+	if ports := slices.Concat(v.Spec().GetPorts(), v.GetTemplate().GetHostPorts()); len(ports) > 0 {
+		effects = append(effects, Effect{Risk, "Its ports close: " + formatter.Ports(ports) + "."})
+	}
+	return append(effects, Effect{Fact, "Its named volumes, secrets and configs stay."})
+}
+
+// maxListedMoves limits the moves, and the services that stay, that the plan of a balance names. It counts the others.
 const maxListedMoves = 12
 
 var balance = &Action{
@@ -153,8 +185,15 @@ func balancePlan(resp *controlv1.BalanceServicesResponse) Plan {
 	if more := len(moves) - maxListedMoves; more > 0 {
 		p.Effects = append(p.Effects, Effect{Moves, "and " + summary.Number(more) + " more"})
 	}
+	stopFirst := state.Where(resp.GetServices(), func(s *controlv1.MovedService) bool { return !s.GetStartFirst() })
+	if len(stopFirst) > 0 {
+		p.Effects = append(p.Effects, Effect{Risk, "A task of " + summary.List(summary.Names(stopFirst, (*controlv1.MovedService).GetName)) + " stops before it starts on its new node."})
+	}
 	for _, v := range resp.GetSkipped()[:min(len(resp.GetSkipped()), maxListedMoves)] {
 		p.Effects = append(p.Effects, Effect{Fact, v.GetName() + " stays: " + v.GetReason() + "."})
+	}
+	if more := len(resp.GetSkipped()) - maxListedMoves; more > 0 {
+		p.Effects = append(p.Effects, Effect{Fact, summary.Count(more, "more service") + summary.Verb(more, " stays.", " stay.")})
 	}
 	return p
 }
@@ -167,7 +206,7 @@ func version(s *state.Service) uint64 { return s.GetService().GetMeta().GetVersi
 type edit func(*state.Service, Form, *controlv1.UpdateServiceRequest) error
 
 // withPreview returns the Plan function of an action that changes a service. It adds the first step that the managers would
-// take, or why they would refuse. Without an answer, it adds nothing.
+// take, or why they would refuse. Without an answer, it says that effects can be missing.
 func withPreview(fill edit, plan func(Target) Plan) func(context.Context, controlv1.ControlClient, Target) (Plan, error) {
 	return func(ctx context.Context, api controlv1.ControlClient, t Target) (Plan, error) {
 		p := plan(t)
@@ -178,8 +217,8 @@ func withPreview(fill edit, plan func(Target) Plan) func(context.Context, contro
 			return p, err
 		}
 		resp, err := api.PreviewService(ctx, &controlv1.PreviewServiceRequest{Update: req})
-		if p.Effects = append(p.Effects, previewed(resp.GetEffects())...); errdefs.IsInvalidArgument(err) || errdefs.IsFailedPrecondition(err) {
-			p.Effects = append(p.Effects, Effect{Risk, "The managers will refuse this: " + err.Error() + "."})
+		if p.Effects = append(p.Effects, previewed(resp.GetEffects())...); err != nil {
+			p.Effects = append(p.Effects, withoutPreview(err))
 		}
 		return p, nil
 	}
@@ -206,6 +245,9 @@ func update(fill edit) func(context.Context, controlv1.ControlClient, Target, Fo
 
 // replacement returns how a number of tasks is replaced.
 func replacement(tasks int, policy *modelv1.UpdateConfig) []Effect {
+	if tasks <= 0 {
+		return []Effect{{Fact, "No task is replaced."}}
+	}
 	pace := Effect{Moves, summary.Count(tasks, "task") + summary.Verb(tasks, " is", " are") + " replaced."}
 	atOnce := int(policy.GetParallelism())
 	if atOnce > 0 && atOnce < tasks {
@@ -215,7 +257,7 @@ func replacement(tasks int, policy *modelv1.UpdateConfig) []Effect {
 	case policy.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST:
 		return []Effect{pace, {Fact, "Each new task starts before the old one stops."}}
 	case atOnce == 0 || atOnce >= tasks:
-		return []Effect{pace, {Risk, "They stop before the new ones start."}}
+		return []Effect{pace, {Risk, summary.Verb(tasks, "It stops before the new one starts.", "They stop before the new ones start.")}}
 	}
 	return []Effect{pace, {Fact, "Each task stops before the new one starts."}}
 }

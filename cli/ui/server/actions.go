@@ -33,7 +33,7 @@ var targets = map[string]finder{
 	},
 	"/nodes/{ref}/{action}": func(r view.Request) (action.Target, bool) {
 		n := r.Swarm.Node(r.Ref)
-		return action.Target{Node: n}, n != nil
+		return action.Target{Node: n, HasFloatingAddresses: len(r.Swarm.FloatingAddresses) > 0}, n != nil
 	},
 	"/balance": func(view.Request) (action.Target, bool) { return action.Target{}, true },
 }
@@ -105,7 +105,7 @@ func (s *Server) change(w http.ResponseWriter, r *http.Request, req view.Request
 		p.Status = status(err)
 		write(w, r, p)
 	case len(warnings) > 0:
-		write(w, r, view.Outcome(req, "The change is made, with a warning.", formatter.Title(strings.Join(warnings, "; "))+".", back))
+		write(w, r, view.Outcome(req, "The change is made, with a warning.", "Warning: "+strings.Join(warnings, "; ")+".", back))
 	default:
 		http.Redirect(w, r, back, http.StatusSeeOther)
 	}

@@ -191,3 +191,47 @@ func TestAFormShowsWhatTheManagersWouldDo(t *testing.T) {
 		}
 	})
 }
+
+func TestADrainSaysWhichDataStaysBehind(t *testing.T) {
+	serve(t, uitest.Crowded, func(s *site) {
+		const want = "The data in volume shop_data stays on m1. If shop_db.1 starts on another node, it starts without that data."
+		s.wantOnPage("/nodes/m1/drain", want, "shop_db.1 starts on w02.")
+		if page := s.get("/nodes/m1/pause") + s.get("/nodes/w01/drain"); strings.Contains(page, "The data in") {
+			t.Errorf("a change that moves no task with data warns of it:\n%s", page)
+		}
+		s.swarm.Edit(func(s *uitest.Swarm) { s.NodeEffects = nil })
+		s.wantOnPage("/nodes/m1/drain", want, "this list can be incomplete")
+	})
+}
+
+func TestADialogNamesWhatReturnsStaysAndCloses(t *testing.T) {
+	serve(t, uitest.Crowded, func(s *site) {
+		s.wantOnPage("/services/shop_web/rollback", "from registry.example/shop/web:4.18.2 to registry.example/shop/web:4.18.1",
+			"previous values: variable MODE.", "The published ports stay open", "5353")
+		s.wantOnPage("/services/shop_web/remove", "Its ports close", "9000", "the logs of its tasks are deleted")
+		s.wantOnPage("/services/shop_db/restart", "1 task is replaced.", "It stops before the new one starts.")
+		if page := s.get("/services/shop_idle/restart"); !strings.Contains(page, "No task is replaced.") || strings.Contains(page, "before the new") {
+			t.Errorf("the restart of no tasks has a pace:\n%s", page)
+		}
+	})
+}
+
+func TestAWarningKeepsTheCaseOfAName(t *testing.T) {
+	serve(t, uitest.Crowded, func(s *site) {
+		s.wantTexts("the outcome", s.post("/nodes/w01/drain", s.fill("/nodes/w01/drain")).Body.String(), "pg.1 has no other node")
+	})
+}
+
+func TestTheRemovalOfANodeWarnsOfFloatingAddressesIfThereAreSome(t *testing.T) {
+	for _, addresses := range [][]*modelv1.FloatingAddress{nil, {{Address: "192.0.2.9"}}} {
+		serve(t, func() *uitest.Swarm {
+			s := uitest.Storage()
+			s.FloatingAddresses = addresses
+			return s
+		}, func(s *site) {
+			if got := strings.Contains(s.get("/nodes/w09/remove"), "its last candidate"); got != (addresses != nil) {
+				t.Errorf("with the addresses %v, the form warns: %v", addresses, got)
+			}
+		})
+	}
+}

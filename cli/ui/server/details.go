@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
@@ -122,8 +123,8 @@ func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.
 	if !req.IsAdmin() {
 		return d
 	}
-	checked, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{Advisory: []string{"volume-backups"}}) // node-loss costs too much for each refresh
-	d.Security.Checks = checked.GetChecks()
+	var err error
+	d.Security, err = checkSwarm(ctx, api, req)
 	_, usersErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
 		return api.ListUsers(ctx, &controlv1.ListUsersRequest{Page: page})
 	}, func(resp *controlv1.ListUsersResponse) {
@@ -136,6 +137,35 @@ func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.
 	})
 	d.Err = cmp.Or(err, usersErr, tokensErr) // a part would look safer than the whole
 	return d
+}
+
+const (
+	// maxQuickTasks is the number of tasks up to which each refresh runs all checks. Beyond it, the advisory checks can take
+	// seconds. The page then begins without them, and repeats them only after advisoryPause.
+	maxQuickTasks = 1000
+	advisoryPause = 5 * time.Minute
+)
+
+// checkSwarm returns the results of the checks. req has those of the last refresh, if there was one.
+func checkSwarm(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.SecurityDetails, err error) {
+	tasks := 0
+	for _, s := range req.Swarm.Services {
+		tasks += len(s.Slots)
+	}
+	last, isLarge := req.Details.Security, tasks > maxQuickTasks
+	isDue := last.Checks != nil && (last.AdvisoryAt == 0 || req.Swarm.Since(last.AdvisoryAt) >= advisoryPause)
+	if !isLarge || isDue {
+		resp, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{Advisory: formatter.AdvisoryChecks()})
+		return view.SecurityDetails{Checks: resp.GetChecks(), AdvisoryAt: req.Swarm.Now}, err
+	}
+	resp, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{})
+	if err != nil {
+		return d, err
+	}
+	kept := state.Where(last.Checks, func(c *controlv1.SwarmCheck) bool { return slices.Contains(formatter.AdvisoryChecks(), c.GetName()) })
+	d = view.SecurityDetails{Checks: slices.Concat(resp.GetChecks(), kept), AdvisoryAt: last.AdvisoryAt, AdvisoryIsKept: len(kept) > 0}
+	slices.SortStableFunc(d.Checks, func(a, b *controlv1.SwarmCheck) int { return cmp.Compare(b.GetSeverity(), a.GetSeverity()) })
+	return d, nil
 }
 
 func stackDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {

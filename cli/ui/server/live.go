@@ -1,10 +1,12 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,8 +19,9 @@ import (
 const (
 	// patchPause is the shortest time between two patches.
 	patchPause = 250 * time.Millisecond
-	// quietTime is the longest silence of a stream. A comment then shows whether the browser is still there.
-	quietTime = 15 * time.Second
+	// quietTime is the longest silence of a stream. The event "alive" then shows to both ends that the other is still there.
+	// The script gives a stream up after three times as long.
+	quietTime = 5 * time.Second
 	// detailsTime limits the calls of a route for an open tab.
 	detailsTime = 20 * time.Second
 )
@@ -31,9 +34,9 @@ func (s *Server) live(w http.ResponseWriter, r *http.Request, req view.Request, 
 	ctx, stop := context.WithCancel(r.Context())
 	defer stop()
 	out := newEventStream(w)
+	var reader *pageReader
 	if id := req.Query.Get(readerParameter); id != "" && rt.scope != nil {
-		reader := s.readers.take(id)
-		if reader == nil {
+		if reader = s.readers.take(id); reader == nil {
 			_ = out.send("reload", "") // the stream ends in any case
 			return
 		}
@@ -48,7 +51,7 @@ func (s *Server) live(w http.ResponseWriter, r *http.Request, req view.Request, 
 	if rt.details != nil {
 		running.Go(func() { s.keepDetails(ctx, rt, req, &details, complete) })
 	}
-	_ = s.patch(ctx, rt, req, &details, out) // the script connects again
+	_ = s.patch(ctx, rt, req, &details, reader, out) // the script connects again
 }
 
 // keepDetails repeats the calls of a route. If the last answers are not complete, it begins at once.
@@ -58,24 +61,27 @@ func (s *Server) keepDetails(ctx context.Context, rt route, req view.Request, la
 		if req.Swarm, err = s.Watcher.Next(ctx, nil); err != nil {
 			return
 		}
+		req.Details = *latest.Load()
 		limited, stop := context.WithTimeout(ctx, detailsTime)
 		latest.Store(new(s.details(limited, rt, req)))
 		stop()
 	}
 }
 
-// patch sends what differs from the last rendering each time that the swarm changes.
-func (s *Server) patch(ctx context.Context, rt route, req view.Request, details *atomic.Pointer[view.Details], out *eventStream) error {
+// patch sends what differs from the last rendering each time that the swarm changes. reader is nil for a page without log lines.
+func (s *Server) patch(ctx context.Context, rt route, req view.Request, details *atomic.Pointer[view.Details], reader *pageReader, out *eventStream) error {
 	var last *view.Document
 	for {
-		req.Details = *details.Load()
+		if req.Details = *details.Load(); reader != nil {
+			req.Output = reader.counts()
+		}
 		p := rt.page(req)
 		doc, err := p.Render()
 		if err != nil {
 			return err
 		}
 		elements, ok := doc.Patch(last)
-		if !ok || req.Query.Has(missingParameter) != (p.Status == http.StatusNotFound) {
+		if !ok || !fits(p, req.Query) {
 			return out.send("reload", "")
 		}
 		if last == nil || last.Title != doc.Title {
@@ -90,6 +96,12 @@ func (s *Server) patch(ctx context.Context, rt route, req view.Request, details 
 		}
 		last = doc
 	}
+}
+
+// fits reports whether the patches of a page fit into the page that has opened a stream with a query.
+func fits(p *view.Page, query url.Values) bool {
+	layout := cmp.Or(query.Get(layoutParameter), p.Layout())
+	return layout == p.Layout() && query.Has(missingParameter) == (p.Status == http.StatusNotFound)
 }
 
 // An eventStream writes server-sent events. It is safe for concurrent use.
@@ -119,8 +131,8 @@ func (e *eventStream) send(event string, data ...string) error {
 	return e.write(b.String(), 0)
 }
 
-// keepAlive sends a comment if the stream has been silent for quietTime.
-func (e *eventStream) keepAlive() error { return e.write(":\n\n", quietTime) }
+// keepAlive sends the event "alive" if the stream has been silent for quietTime.
+func (e *eventStream) keepAlive() error { return e.write("event: alive\ndata: \n\n", quietTime) }
 
 // write sends a text, unless the last one is younger than silence.
 func (e *eventStream) write(text string, silence time.Duration) error {

@@ -19,11 +19,11 @@ func patched(stream string) (ids []string) {
 	return ids
 }
 
-func TestAnIdlePageGetsOnlyComments(t *testing.T) {
+func TestAnIdlePageGetsOnlySignsOfLife(t *testing.T) {
 	serve(t, uitest.Healthy, func(s *site) {
 		tb := s.follow(s.get("/"))
 		tb.read(time.Second)
-		if got, want := tb.read(50*time.Second), ":\n\n:\n\n:\n\n"; got != want {
+		if got, want := tb.read(17*time.Second), strings.Repeat("event: alive\ndata: \n\n", 3); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -119,4 +119,23 @@ func TestTenTabsCauseTheCallsOfOne(t *testing.T) {
 	if one, ten := calls(1), calls(10); ten != one {
 		t.Errorf("got %d calls for ten tabs and %d for one", ten, one)
 	}
+}
+
+func TestAStreamReloadsAPageWithAnotherLayout(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		page := strings.Replace(s.get("/nodes"), "layout=nodes", "layout=empty", 1)
+		s.wantTexts("the stream", s.follow(page).read(time.Second), "event: reload")
+	})
+}
+
+func TestTheHeadOfASearchFollowsNewLines(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		page := s.get("/logs?q=needle")
+		tb := s.follow(page)
+		s.wantTexts("the page", page, "No line matches.")
+		s.swarm.Edit(func(s *uitest.Swarm) { s.Log(s.Task("shop_web", 1), uitest.Ago(0), "a needle") })
+		s.wantTexts("the stream", tb.read(2*time.Second), "The only match comes from shop_web.")
+		tb.close()
+		s.wantTexts("the next stream", s.follow(page).read(time.Second), "The only match comes from shop_web.")
+	})
 }

@@ -40,17 +40,47 @@ func (s *Server) readOutput(ctx context.Context, rt route, req view.Request) (ou
 	} else if err != nil {
 		out.Warnings = append(out.Warnings, err.Error())
 	}
+	out.Fit()
 	readerID = rand.Text()
-	s.readers.put(readerID, reader)
+	s.readers.put(readerID, &pageReader{Reader: reader, output: withoutLines(out)})
 	return out, readerID
+}
+
+// A pageReader reads the log lines of one page, and counts them for the head of that page.
+type pageReader struct {
+	*logs.Reader
+
+	mu     sync.Mutex // guards output
+	output view.Output
+}
+
+func (r *pageReader) count(lines []logs.Line) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.output.Add(lines)
+	r.output.Lines = nil
+}
+
+// counts returns what has been read so far, without the lines.
+func (r *pageReader) counts() view.Output {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return withoutLines(r.output)
+}
+
+// withoutLines returns a copy of the counts in out.
+func withoutLines(out view.Output) view.Output {
+	out.Lines, out.ByService = nil, maps.Clone(out.ByService)
+	return out
 }
 
 // followPause is the pause after a stream of log lines has ended.
 const followPause = 2 * time.Second
 
 // followOutput sends new lines until ctx ends, from whichever manager answers.
-func (s *Server) followOutput(ctx context.Context, reader *logs.Reader, q logs.Query, req view.Request, out *eventStream) {
+func (s *Server) followOutput(ctx context.Context, reader *pageReader, q logs.Query, req view.Request, out *eventStream) {
 	send := func(lines []logs.Line) error {
+		reader.count(lines)
 		if lines = state.Where(lines, q.Matches); len(lines) == 0 {
 			return nil
 		}
@@ -80,11 +110,11 @@ type readers struct {
 }
 
 type waitingReader struct {
-	*logs.Reader
-	since time.Time
+	reader *pageReader
+	since  time.Time
 }
 
-func (r *readers) put(id string, reader *logs.Reader) {
+func (r *readers) put(id string, reader *pageReader) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.waiting == nil {
@@ -97,7 +127,7 @@ func (r *readers) put(id string, reader *logs.Reader) {
 }
 
 // take returns a reader to its only user, or nil.
-func (r *readers) take(id string) *logs.Reader {
+func (r *readers) take(id string) *pageReader {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.waiting[id]
@@ -105,5 +135,5 @@ func (r *readers) take(id string) *logs.Reader {
 	if time.Since(w.since) > readerLife {
 		return nil
 	}
-	return w.Reader
+	return w.reader
 }

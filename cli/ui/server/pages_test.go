@@ -231,7 +231,7 @@ var (
 	tags   = regexp.MustCompile(`<(/?\w+)(?: [\w-]+(?:="[^"<>]*")?)*/?>`)
 	values = regexp.MustCompile(`"[^"]*"`)
 	// fields are the lines that a stream may have.
-	fields = regexp.MustCompile(`^(event: (title|patch|lines)|data: .*|:|)$`)
+	fields = regexp.MustCompile(`^(event: (title|patch|lines|alive)|data: .*|)$`)
 )
 
 // FuzzText checks that no text becomes markup, hides other text, or begins a field of a stream.

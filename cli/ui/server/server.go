@@ -117,7 +117,7 @@ func (s *Server) page(w http.ResponseWriter, r *http.Request, req view.Request, 
 	asking.Wait()
 	req.Details, req.Output = details, output
 	p := rt.page(req)
-	p.Live = liveURL(r.URL, p.Status, readerID)
+	p.Live = liveURL(r.URL, p, readerID)
 	write(w, r, p)
 }
 
@@ -164,21 +164,24 @@ func write(w http.ResponseWriter, r *http.Request, p *view.Page) {
 	_, _ = io.WriteString(body, doc.HTML) // an error means that the browser has left
 }
 
-// The stream of a page has its path behind livePrefix, its parameters, and these two.
+// The stream of a page has its path behind livePrefix, its parameters, and these.
 const (
 	livePrefix = "/live"
 	// readerParameter is the id of the reader of its log lines.
 	readerParameter = "reader"
 	// missingParameter is present if the page says that its object does not exist.
 	missingParameter = "missing"
+	// layoutParameter is the layout of the page. It can have changed before the stream begins, as while the tab is hidden.
+	layoutParameter = "layout"
 )
 
-func liveURL(page *url.URL, status int, readerID string) string {
+func liveURL(page *url.URL, p *view.Page, readerID string) string {
 	query := page.Query()
+	query.Set(layoutParameter, p.Layout())
 	if readerID != "" {
 		query.Set(readerParameter, readerID)
 	}
-	if status == http.StatusNotFound {
+	if p.Status == http.StatusNotFound {
 		query.Set(missingParameter, "")
 	}
 	return (&url.URL{Path: livePrefix + page.Path, RawQuery: query.Encode()}).String()

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"html"
 	"net/http"
@@ -109,4 +110,20 @@ func (s *site) follow(page string) *tab {
 	})
 	s.Cleanup(tb.close)
 	return tb
+}
+
+// wantTexts fails the test unless some HTML contains each text.
+func (s *site) wantTexts(what, markup string, texts ...string) {
+	s.Helper()
+	for _, text := range texts {
+		if !strings.Contains(html.UnescapeString(markup), text) {
+			s.Errorf("%s lacks %q:\n%.3000s", what, text, cmp.Or(mainElement.FindString(markup), markup))
+		}
+	}
+}
+
+// wantOnPage fails the test unless a page contains each text.
+func (s *site) wantOnPage(path string, texts ...string) {
+	s.Helper()
+	s.wantTexts(path, s.get(path), texts...)
 }

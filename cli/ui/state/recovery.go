@@ -17,6 +17,8 @@ type Recovery struct {
 	Node *Node
 	// LostAt is the time of the last contact with the node.
 	LostAt int64
+	// Bound says how exact the durations are.
+	Bound Bound
 	// Down is when the leader gave the node up. It is 0 before that, and if it is not known.
 	Down time.Duration
 	// Moves has an entry for each slot that had its task on the node, the first to run again first.
@@ -69,7 +71,22 @@ func (s *Swarm) Recovery(n *Node) *Recovery {
 		}
 	}
 	slices.SortStableFunc(r.Moves, func(a, b Move) int { return cmp.Compare(a.order(), b.order()) })
+	r.countFrom(s.LastContact(r.LostAt))
 	return r
+}
+
+// countFrom moves the beginning of all durations to an earlier time.
+func (r *Recovery) countFrom(at int64, bound Bound) {
+	earlier := time.Duration(r.LostAt - at)
+	r.LostAt, r.Bound = at, bound
+	if r.Down > 0 {
+		r.Down += earlier
+	}
+	for i := range r.Moves {
+		if r.Moves[i].After > 0 {
+			r.Moves[i].After += earlier
+		}
+	}
 }
 
 // interrupted reports whether a task was on the node, and meant to run, when the contact ended.

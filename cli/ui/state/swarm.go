@@ -14,9 +14,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -39,6 +42,14 @@ const (
 type Failure struct {
 	Host string
 	Err  error
+}
+
+// IsOutOfContact reports whether the manager runs, but has been without a quorum for too long to serve reads.
+func (f Failure) IsOutOfContact() bool { return rpc.IsOutOfContact(f.Err) }
+
+// RefusesUser reports whether the manager has answered, but does not accept the user or the certificate.
+func (f Failure) RefusesUser() bool {
+	return errdefs.IsUnauthorized(f.Err) || errdefs.IsPermissionDenied(f.Err)
 }
 
 // A Swarm is the state of a swarm at one moment. Its times are log time in Unix nanoseconds.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/servicespec"
 )
 
 // Kind is the kind of an Entry.
@@ -40,6 +41,7 @@ type Entry struct {
 	Aftermath []Entry
 
 	count int
+	nodes []string // of the tasks that it counts
 }
 
 const (
@@ -50,14 +52,25 @@ const (
 )
 
 // History returns the entries of events, the newest first.
-func History(events []state.Event) []Entry {
+func History(events []state.Event) []Entry { return history(events, false) }
+
+// NodeHistory returns the entries about one node. They count only the tasks of that node.
+func NodeHistory(events []state.Event, node string) []Entry {
+	return state.Where(history(events, true), func(e Entry) bool { return e.Node == node })
+}
+
+func history(events []state.Event, byNode bool) []Entry {
 	var entries []Entry
 	repeats, failure := map[string]int{}, -1 // indexes of entries
 	for _, e := range events {
 		entry, key := describe(e), e.Attribute("service")+" "+e.GetAction()+" "+e.GetReason()
+		if byNode {
+			key += " " + entry.Node
+		}
 		at, repeated := repeats[key]
 		switch {
 		case entry.Text == "":
+		case e.Is("service", "rollback-started") && len(entries) > 0 && entries[len(entries)-1].isEditWith(e):
 		case e.GetType() != "task":
 			if entries = append(entries, entry); e.Is("node", "down") {
 				failure = len(entries) - 1
@@ -75,9 +88,17 @@ func History(events []state.Event) []Entry {
 	return entries
 }
 
+// isEditWith reports whether the entry is the change by a user that has caused another event.
+func (e Entry) isEditWith(other state.Event) bool {
+	return e.Kind == Edit && e.Index == other.Index && e.Who == other.GetName()
+}
+
 // repeat returns one entry for the tasks of earlier and of next.
 func repeat(earlier, next Entry) Entry {
-	next.count = earlier.count + 1
+	next.count, next.nodes = earlier.count+1, earlier.nodes
+	if !slices.Contains(next.nodes, next.Node) {
+		next.nodes = append(next.nodes, next.Node)
+	}
 	if earlier.Who != next.Who {
 		next.Who = next.Service
 	}
@@ -88,7 +109,7 @@ func repeat(earlier, next Entry) Entry {
 			next.Text = fmt.Sprintf("started %s times", Number(next.count))
 		}
 	case Failed:
-		next.Text = because(fmt.Sprintf("failed %s times", Number(next.count)), next.Event)
+		next.Text = because(fmt.Sprintf("failed %s times on %s", Number(next.count), List(next.nodes)), next.Event)
 	}
 	return next
 }
@@ -100,6 +121,7 @@ func describe(e state.Event) Entry {
 	case "task":
 		entry.Service, entry.Node = e.Attribute("service"), e.Attribute("node")
 		entry.Kind, entry.Text = describeTask(e)
+		entry.nodes = []string{entry.Node}
 	case "service":
 		entry.Service = e.GetName()
 		entry.Kind, entry.Text = describeService(e)
@@ -130,7 +152,7 @@ func describeTask(e state.Event) (Kind, string) {
 func describeService(e state.Event) (Kind, string) {
 	switch action := e.GetAction(); action {
 	case "update":
-		return Edit, serviceEdit(e)
+		return describeUpdate(e)
 	case "update-completed", "rollback-completed":
 		return Success, "finished its " + strings.TrimSuffix(action, "-completed")
 	case "update-paused", "rollback-paused":
@@ -151,21 +173,54 @@ func describeService(e state.Event) (Kind, string) {
 	return describeAny(e)
 }
 
+// describeUpdate tells a rollback and a balance from other changes, and those that Skep begins from those of users.
+func describeUpdate(e state.Event) (Kind, string) {
+	cause, automatic := e.Attribute("cause"), e.Attribute("automatic") != ""
+	if cause == "" && e.Attribute("updatestate.new") == "rollback started" { // from a manager with version 0.4
+		cause, automatic = "rollback", e.User() == ""
+	}
+	switch {
+	case cause == "rollback" && automatic: // the event "rollback-started" follows, with the reason
+		return Note, ""
+	case cause == "rollback" && e.Attribute("image.new") != "":
+		return Edit, "rolled back to version " + Version(e.Attribute("image.new"))
+	case cause == "rollback":
+		return Edit, strings.TrimSuffix("rolled back: "+changedSettings(e), ": ")
+	case cause == "balance" && automatic:
+		return Note, "is being balanced automatically"
+	case cause == "balance":
+		return Edit, "balanced"
+	}
+	return Edit, serviceEdit(e)
+}
+
+// changedSettings returns the names of the settings that an update of a service has changed, or "".
+func changedSettings(e state.Event) string {
+	names := strings.Split(e.Attribute("changed"), ", ")
+	return List(state.Where(names, func(name string) bool { return name != "" && name != servicespec.ForcedRestart }))
+}
+
 func serviceEdit(e state.Event) string {
 	var parts []string
+	changed := changedSettings(e)
 	if to := e.Attribute("replicas.new"); to != "" {
 		parts = append(parts, "scaled from "+e.Attribute("replicas.old")+" to "+to)
 	}
 	switch {
 	case e.Attribute("image.new") != "":
 		parts = append(parts, "set to version "+Version(e.Attribute("image.new")))
-	case e.Attribute("revision.new") != "":
+	case slices.Contains(strings.Split(e.Attribute("changed"), ", "), servicespec.ForcedRestart):
+		parts = append(parts, "restarted")
+	case e.Attribute("revision.new") != "" && changed == "":
 		parts = append(parts, "set to replace its tasks")
 	case e.Attribute("canaries.new") == "0":
 		parts = append(parts, "promoted")
 	}
 	if n := e.Attribute("canaries.new"); n != "" && n != "0" {
 		parts = append(parts, "canaries set to "+n)
+	}
+	if changed != "" {
+		parts = append(parts, "changed: "+changed)
 	}
 	return cmp.Or(strings.Join(parts, ", "), "changed")
 }
@@ -216,10 +271,31 @@ func describeAny(e state.Event) (Kind, string) {
 	if e.GetAction() == "destroy" { // it follows "remove"
 		return Note, ""
 	}
+	switch {
+	case e.Is("swarm", "token-rotated"):
+		return Edit, "got a new join token for " + e.Attribute("role") + "s"
+	case e.GetAction() == "rotate":
+		return Edit, "rotated to version " + e.Attribute("version")
+	case e.Is("token", "revoke") && e.GetReason() == "revoked by "+e.GetBy(): // the reason only repeats the user
+		return Edit, "revoked"
+	}
 	if done, ok := pastTenses[e.GetAction()]; ok {
 		return Edit, because(done, e)
 	}
-	return Note, because(strings.ReplaceAll(e.GetAction(), "-", " "), e)
+	text := because(cmp.Or(happenings[e.GetAction()], strings.ReplaceAll(e.GetAction(), "-", " ")), e)
+	if e.User() != "" {
+		return Edit, text
+	}
+	return Note, text
+}
+
+// happenings has the words for the actions whose names are no sentence.
+var happenings = map[string]string{
+	"use": "was used", "used-up": "is used up", "expire": "expired", "lapse": "was used by a node that nobody accepted in time",
+	"backup-saved": "saved a backup", "backup-failed": "failed to save a backup", "new-history": "began a new history",
+	"service-ca-rotated": "got a new CA for services", "root-rotation-start": "began a rotation of its root CA",
+	"root-rotation-phase": "continued the rotation of its root CA", "root-rotation-end": "ended the rotation of its root CA",
+	"condemn-start": "began to replace its keys", "condemn-step": "continued to replace its keys", "condemn-end": "replaced its keys",
 }
 
 // because adds the reason of an event to a text.
@@ -232,6 +308,14 @@ func because(text string, e state.Event) string {
 
 // Events returns the first two lines about the last day. entries are those of all events of s.
 func Events(s *state.Swarm, entries []Entry) Lines {
+	l := lastFailureAndChange(s, entries)
+	if at := slices.IndexFunc(entries, func(e Entry) bool { return e.Leaderless() > 0 }); at >= 0 {
+		l.Second = sentences(fmt.Sprintf("The swarm had no leader for %s, until %s.", Age(entries[at].Leaderless()), Minute(entries[at].At)), l.Second)
+	}
+	return l
+}
+
+func lastFailureAndChange(s *state.Swarm, entries []Entry) Lines {
 	failures := recentFailures(s)
 	edits := state.Where(entries, func(e Entry) bool { return e.Kind == Edit })
 	if len(failures) == 0 {
@@ -246,17 +330,20 @@ func Events(s *state.Swarm, entries []Entry) Lines {
 	}
 	f := failures[0]
 	l := Lines{First: fmt.Sprintf("%s went down at %s.", f.Name, Minute(f.At))}
+	if f.Bound != state.Exactly {
+		l.First = f.Name + " was lost while the swarm had no leader."
+	}
 	if n := s.NodeByID(f.Node); f.Restart {
 		l.First = fmt.Sprintf("%s was back from a restart of its host at %s.", f.Name, Minute(f.At))
 	} else if f.BackAt != 0 {
-		l.Second = "It was back after " + Age(time.Duration(f.BackAt-f.At)) + "."
+		l.Second = f.Name + " was back after " + f.Away() + "."
 	} else if n != nil && n.Presence == state.Down {
-		l.Second = "It is still down. " + recovery(s.Recovery(n))
+		l.Second = f.Name + " is still down. " + recovery(s.Recovery(n))
 	}
-	hourBefore := f.At - int64(time.Hour)
+	hourBefore := f.LostAt - int64(time.Hour)
 	switch before := state.Where(edits, func(e Entry) bool { return e.At >= hourBefore && e.At < f.At }); {
 	case len(before) > 0:
-		l.Second = sentences(l.Second, fmt.Sprintf("The last change before it was at %s: %s", Minute(before[0].At), period(before[0].Who+" "+before[0].Text)))
+		l.Second = sentences(l.Second, fmt.Sprintf("The last change before the failure was at %s: %s", Minute(before[0].At), period(before[0].Who+" "+before[0].Text)))
 	case s.EventsSince <= hourBefore:
 		l.Second = sentences(l.Second, "Nothing was changed in the hour before.")
 	}

@@ -103,7 +103,11 @@ var swarms = []struct {
 }{
 	{"empty", uitest.States["empty"], "No services yet.", "Create one: ctl service create --name web nginx"},
 	{"healthy", uitest.Healthy, running, nothing},
-	{"a refusal after five minutes without a quorum", func() *uitest.Swarm {
+	{"five minutes without a quorum", uitest.OutOfContact, "No manager with a quorum answers.",
+		"Running containers continue. Nothing can be changed and nothing is replaced until a majority of the managers reach each other. " +
+			"Start the lost managers again, or run ctl explain on the host of a manager."},
+	{"a removed user", uitest.RemovedUser, "The managers refuse your access.", "Reason: user ops was removed from the swarm. Hint: ask an admin to create the user again."},
+	{"another refusal of a manager without a quorum", func() *uitest.Swarm {
 		s := uitest.NoAnswer()
 		s.Managers[1].Err = rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "out of contact for 6m0s"), "bring managers back")
 		return s

@@ -94,6 +94,10 @@ func worst(s *state.Swarm) Lines {
 	switch {
 	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, func(f state.Failure) bool { return rpc.IsEndedLogin(f.Err) }):
 		return Lines{Level: Alert, First: "Your login has ended.", Second: "Run ctl login, and this page continues."}
+	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, state.Failure.IsOutOfContact):
+		return Lines{Level: Alert, First: "No manager with a quorum answers.", Second: sentences(noLeader(len(s.Voters())), "Start the lost managers again, or run ctl explain on the host of a manager.")}
+	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, state.Failure.RefusesUser):
+		return Lines{Level: Alert, First: "The managers refuse your access.", Second: refusal(state.Where(s.Failures, state.Failure.RefusesUser)[0].Err)}
 	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, isRefusalWithoutQuorum):
 		return Lines{Level: Alert, First: "No manager with a quorum answers.", Second: sentences(noAnswer(s.Failures), "Run ctl explain on the host of a manager.")}
 	case s.Contact == state.NoAnswer:
@@ -135,9 +139,18 @@ func missedNodes(s *state.Swarm) []*state.Node {
 	return nodes
 }
 
-// isRefusalWithoutQuorum reports whether a manager runs but cannot serve reads, for example after five minutes without a quorum.
+// isRefusalWithoutQuorum reports whether a manager runs but cannot serve reads, for example because it was removed.
 func isRefusalWithoutQuorum(f state.Failure) bool {
 	return rpc.RefusalOf(f.Err) != nil && errdefs.IsUnavailable(f.Err)
+}
+
+// refusal returns why a manager refuses a user, and its hint.
+func refusal(err error) string {
+	text := "Reason: " + period(err.Error())
+	if hint := rpc.HintOf(err); hint != "" {
+		text += " Hint: " + period(hint)
+	}
+	return text
 }
 
 func noAnswer(failures []state.Failure) string {
@@ -147,6 +160,9 @@ func noAnswer(failures []state.Failure) string {
 		}
 		return period(f.Host + ": " + Failure(f))
 	})
+	if more := len(failures) - len(reasons); more > 0 {
+		reasons = append(reasons, Count(more, "more manager")+Verb(more, " does", " do")+" not answer.")
+	}
 	return sentences(reasons...)
 }
 
@@ -223,7 +239,7 @@ func recovery(r *state.Recovery) string {
 	}
 	text := Verb(all, "Its task runs on another node", "All its "+Count(all, "task")+" run on other nodes")
 	if took := r.Took(); took > 0 {
-		text += ", after " + Seconds(took)
+		text += ", after " + r.Bound.Of(Seconds(took))
 	}
 	return text + "."
 }

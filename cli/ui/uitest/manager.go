@@ -206,7 +206,9 @@ func (m *Manager) RemoveService(_ context.Context, q *controlv1.RemoveServiceReq
 
 // UpdateNode implements the Control service.
 func (m *Manager) UpdateNode(_ context.Context, q *controlv1.UpdateNodeRequest, _ ...grpc.CallOption) (*controlv1.UpdateNodeResponse, error) {
-	return change[controlv1.UpdateNodeResponse](m, q)
+	resp, err := change[controlv1.UpdateNodeResponse](m, q)
+	m.swarm.Edit(func(s *Swarm) { resp.Warnings = s.NodeWarnings })
+	return resp, err
 }
 
 // RemoveNode implements the Control service.

@@ -2,10 +2,12 @@ package uitest
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/skep-project/skep/cli/formatter"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,6 +27,10 @@ func Weak() *Swarm {
 			weakness("monitoring_grafana", "it has the users of the host", "ctl service update --userns private monitoring_grafana"),
 			weakness("shop_web", "it has the users of the host", "ctl service update --userns private shop_web"),
 		}},
+		{Name: "node-loss", Severity: controlv1.Severity_SEVERITY_MEDIUM, Risk: "the loss of one node stops these services", Weaknesses: []*controlv1.Weakness{
+			weakness("shop_orders-db", "its volume is pinned to w04"),
+		}},
+		{Name: "volume-backups", Severity: controlv1.Severity_SEVERITY_MEDIUM}, {Name: "registry-loss", Severity: controlv1.Severity_SEVERITY_LOW},
 		{Name: "default-userns", Severity: controlv1.Severity_SEVERITY_LOW, Risk: "new services get the users of the host", Weaknesses: []*controlv1.Weakness{
 			weakness("swarm", "the default is --userns host", "ctl swarm update --default-userns private"),
 		}},
@@ -41,9 +47,16 @@ func Weak() *Swarm {
 	return s
 }
 
-// CheckSwarm implements the Control service.
-func (m *Manager) CheckSwarm(ctx context.Context, _ *controlv1.CheckSwarmRequest, _ ...grpc.CallOption) (*controlv1.CheckSwarmResponse, error) {
-	return call(ctx, m, "CheckSwarm", func(s *Swarm) *controlv1.CheckSwarmResponse { return &controlv1.CheckSwarmResponse{Checks: s.Checks} })
+// CheckSwarm implements the Control service. It counts the requests for each advisory check in Calls.
+func (m *Manager) CheckSwarm(ctx context.Context, q *controlv1.CheckSwarmRequest, _ ...grpc.CallOption) (*controlv1.CheckSwarmResponse, error) {
+	return call(ctx, m, "CheckSwarm", func(s *Swarm) *controlv1.CheckSwarmResponse {
+		for _, name := range q.GetAdvisory() {
+			s.Calls["CheckSwarm "+name]++
+		}
+		return &controlv1.CheckSwarmResponse{Checks: slices.DeleteFunc(slices.Clone(s.Checks), func(c *controlv1.SwarmCheck) bool {
+			return slices.Contains(formatter.AdvisoryChecks(), c.GetName()) && !slices.Contains(q.GetAdvisory(), c.GetName())
+		})}
+	})
 }
 
 // ListUsers implements the Control service.

@@ -65,6 +65,8 @@ type Swarm struct {
 	// NodeRefusals and NodeEffects are the answer of PreviewNode.
 	NodeRefusals []string
 	NodeEffects  []*controlv1.Effect
+	// NodeWarnings are those of UpdateNode.
+	NodeWarnings []string
 	// Findings are the answers of Explain, by the name of the service or node, or by the floating address.
 	Findings map[string][]*controlv1.Finding
 	// Managers contains the hosts, in the order in which a client knows them.

@@ -30,9 +30,9 @@ func volumeAdvice(v *controlv1.ClusterVolumeView) string {
 	return strings.TrimPrefix(v.GetObstacle()+"; next: "+v.GetNext(), "; ")
 }
 
-// attachments returns the first rows for the cluster volumes of a service or node.
+// attachments returns the rows for the cluster volumes of a service or node.
 func attachments(volumes []*controlv1.ClusterVolumeView) []setting {
-	return atMost(volumeRows("Attachment", volumes), maxRows)
+	return volumeRows("Attachment", volumes)
 }
 
 // volumeRows returns a row for each cluster volume. Those with an obstacle come first.

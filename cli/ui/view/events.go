@@ -36,7 +36,9 @@ func eventRows(entries []summary.Entry) (rows []eventRow) {
 		}
 		if n := len(e.Aftermath); n > 0 {
 			row.ID, row.FoldedNote = fmt.Sprintf("e-%d-%s", e.Index, formatter.ShortID(e.GetId())), summary.Count(n, "task")+" started after it"
-			row.Folded = eventRows(atMost(e.Aftermath, maxRows))
+			if row.Folded = eventRows(atMost(e.Aftermath, maxRows)); n > maxRows {
+				row.FoldedNote += fmt.Sprintf("; the last %d are listed", maxRows)
+			}
 		}
 		rows = append(rows, row)
 	}
@@ -58,6 +60,8 @@ func recentRows(s *state.Swarm, entries []summary.Entry) []eventRow {
 type timeline struct {
 	Hours []string
 	Lanes []lane
+	// Note counts the lanes that are left out.
+	Note string
 }
 
 type lane struct {
@@ -103,6 +107,7 @@ func newTimeline(s *state.Swarm, entries []summary.Entry, limit int, laneOf func
 	for _, name := range slices.SortedFunc(slices.Values(atMost(names, limit)), formatter.CompareNatural) {
 		t.Lanes = append(t.Lanes, lane{name, track(s, byLane[name])})
 	}
+	t.Note = notShown(len(names)-limit, "row")
 	for _, hours := range []time.Duration{1, 7, 13, 19} { // where the style sheet puts them
 		t.Hours = append(t.Hours, summary.Minute(timelineStart(s)+int64(hours*time.Hour)))
 	}
@@ -131,12 +136,17 @@ func markClass(e summary.Entry) string {
 // track draws the marks of entries, which come newest first. Of those with one place and class, it draws the newest.
 func track(s *state.Swarm, entries []summary.Entry) template.HTML {
 	var marks []string
+	cutOff := ""
 	taken, start := map[string]bool{}, timelineStart(s)
 	for _, e := range entries {
 		class, halfPercents := markClass(e), 200*(e.At-start)/int64(state.EventAge)
 		place := fmt.Sprintf(`class="%s" x="%g%%"`, class, float64(halfPercents)/2)
-		if class == "" || e.At < start || taken[place] || len(marks) == maxMarks {
+		if class == "" || e.At < start || taken[place] {
 			continue
+		}
+		if len(marks) == maxMarks {
+			cutOff = `<text class="cut" y="14">…<title>Earlier events are not shown</title></text>`
+			break
 		}
 		size := `y="6" height="10"`
 		if taken[place] = true; class == "bad" {
@@ -147,17 +157,18 @@ func track(s *state.Swarm, entries []summary.Entry) template.HTML {
 	}
 	slices.Reverse(marks)
 	return svg(`<svg class="track" width="100%%" height="22" role="img" aria-label="%s"><rect class="rail" y="10.5" width="100%%" height="1"/>%s</svg>`,
-		summary.Count(len(marks), "mark"), strings.Join(marks, ""))
+		summary.Count(len(marks), "mark"), cutOff+strings.Join(marks, ""))
 }
 
 type eventsPage struct {
-	Timeline   timeline
-	Query      string
-	Kinds      []option
-	Kind, Note string
-	Days       []day
-	Failures   []failureRow
-	Command    string
+	Timeline     timeline
+	Query        string
+	Kinds        []option
+	Kind, Note   string
+	Days         []day
+	Failures     []failureRow
+	MoreFailures string
+	Command      string
 }
 
 type day struct {
@@ -175,10 +186,11 @@ func Events(r Request) *Page {
 	s, entries := r.Swarm, summary.History(r.Swarm.Events)
 	body := eventsPage{
 		Timeline: swarmTimeline(s, entries, maxLanes), Query: r.Query.Get("q"), Kind: r.Query.Get("kind"),
-		Failures: failureRows(s), Command: r.command("ctl events --since 24h"),
+		Command: r.command("ctl events --since 24h"),
 	}
+	body.Failures, body.MoreFailures = failureRows(s)
 	for _, o := range []option{{Text: "All"}, {Value: "changes", Text: "Changes by people"}, {Value: "failures", Text: "Failures"}} {
-		body.Kinds = append(body.Kinds, option{o.Value, o.Text, o.Value == body.Kind})
+		body.Kinds = append(body.Kinds, option{Value: o.Value, Text: o.Text, Selected: o.Value == body.Kind})
 	}
 	selected := state.Where(entries, body.selects)
 	switch {
@@ -221,20 +233,25 @@ func dayName(s *state.Swarm, at int64) string {
 	return time.Unix(0, at).UTC().Format("2 Jan 2006")
 }
 
-func failureRows(s *state.Swarm) (rows []failureRow) {
-	for _, f := range atMost(summary.NodeFailures(s), maxRows) {
+// failureRows returns the newest failures, and a note about the others.
+func failureRows(s *state.Swarm) (rows []failureRow, more string) {
+	failures := summary.NodeFailures(s)
+	for _, f := range atMost(failures, maxRows) {
 		row := failureRow{Hex: hexDown, Node: f.Name, When: dayName(s, f.At) + " " + summary.Minute(f.At), Cause: formatter.Title(cut(f.Reason, maxEventText)), End: "Still down"}
+		if f.Bound == state.AtMost {
+			row.When, row.Cause = dayName(s, f.LostAt)+" "+summary.Minute(f.LostAt), "Lost while the swarm had no leader"
+		}
 		if f.Restart {
 			row.Hex, row.End = hexReady, "Back at that time"
 		} else if f.BackAt != 0 {
-			row.Hex, row.End = hexReady, "Back after "+summary.Age(time.Duration(f.BackAt-f.At))
+			row.Hex, row.End = hexReady, "Back after "+f.Away()
 		} else if s.NodeByID(f.Node) == nil {
 			row.Hex, row.End = hexOff, "Removed"
 		}
 		if f.Took > 0 {
-			row.End += ". " + formatter.Count(f.Tasks, "task") + " ran elsewhere after " + summary.Seconds(f.Took)
+			row.End += ". " + formatter.Count(f.Tasks, "task") + " ran elsewhere after " + f.Bound.Of(summary.Seconds(f.Took))
 		}
 		rows = append(rows, row)
 	}
-	return rows
+	return rows, notShown(len(failures)-len(rows), "failure")
 }

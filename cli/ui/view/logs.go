@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/logs"
@@ -28,6 +29,8 @@ const (
 	searchLines = 50_000
 	plainLines  = 5000
 	maxTail     = 5000
+	// maxPageLines is the number of lines beyond which the script drops the oldest.
+	maxPageLines = 5000
 )
 
 // A LogScope states which lines a page shows.
@@ -119,22 +122,38 @@ func logRows(r Request, lines []logs.Line, q logs.Query) (rows []logRow) {
 			name = s.ShortName()
 		}
 		rows = append(rows, logRow{
-			Time: summary.Clock(l.At), Task: name + "." + l.Slot, Text: marked(cut(l.Text, maxLine), q), Error: l.IsError(),
+			Time: summary.Clock(l.At), Task: name + "." + l.Slot, Text: marked(excerpt(l.Text, q), q), Error: l.IsError(),
 			Same: i > 0 && lines[i-1].Service == l.Service && lines[i-1].Slot == l.Slot,
 		})
 	}
 	return rows
 }
 
-// lastLines returns as many of the last lines as fit into maxLogText.
-func lastLines(lines []logs.Line) []logs.Line {
+// excerpt shortens a line to maxLine characters. If the first match would be cut off, it keeps the first words and
+// continues shortly before that match.
+func excerpt(text string, q logs.Query) string {
+	const context = 40 // characters
+	found := q.Find(text)
+	if len(found) == 0 || utf8.RuneCountInString(text[:found[0][1]]) <= maxLine {
+		return cut(text, maxLine)
+	}
+	before := []rune(text[:found[0][0]])
+	if len(before) <= 2*context {
+		return cut(text, maxLine)
+	}
+	return cut(string(before[:context])+" … "+string(before[len(before)-context:])+text[found[0][0]:], maxLine)
+}
+
+// Fit keeps as many of the last lines as a page may begin with, and counts the others.
+func (o *Output) Fit() {
 	size := 0
-	for i, l := range slices.Backward(lines) {
-		if size += len(cut(l.Text, maxLine)); size > maxLogText {
-			return lines[i+1:]
+	for i, l := range slices.Backward(o.Lines) {
+		if size += len(excerpt(l.Text, o.Query)); size > maxLogText {
+			o.Lines = o.Lines[i+1:]
+			break
 		}
 	}
-	return lines
+	o.Omitted = o.Matched - len(o.Lines)
 }
 
 // marked escapes a text and marks what a query finds in it.
@@ -166,7 +185,7 @@ type logsPage struct {
 func Logs(r Request) *Page {
 	scope, out := LogsScope(r), &r.Output
 	body := logsPage{
-		Query: r.Query.Get("q"), Scopes: scopeOptions(r.Swarm, scope.name), Lines: logRows(r, lastLines(out.Lines), scope.Query),
+		Query: r.Query.Get("q"), Scopes: scopeOptions(r.Swarm, scope.name), Lines: logRows(r, out.Lines, scope.Query),
 		Density: density(out.All[:], nil), From: summary.Minute(out.From), To: summary.Minute(out.To),
 	}
 	if body.Query != "" {
@@ -174,9 +193,12 @@ func Logs(r Request) *Page {
 	}
 	var age string
 	for _, a := range ages {
-		if body.Age = append(body.Age, option{a.value, a.text, a.age == scope.Age}); a.age == scope.Age {
-			age, body.Command = a.text, r.command("ctl service logs -f --since "+a.value+" "+logsArguments(scope))
+		if body.Age = append(body.Age, option{Value: a.value, Text: a.text, Selected: a.age == scope.Age}); a.age == scope.Age {
+			age, body.Command = "from the last "+a.text, r.command("ctl service logs -f --since "+a.value+" "+logsArguments(scope))
 		}
+	}
+	if r.Swarm.Since(out.To) > time.Minute { // the page has followed the lines since it was opened
+		age = "since " + body.From
 	}
 	if body.Query != "" {
 		body.Command += " 2>&1 | grep -iF -e " + Quote(body.Query)
@@ -202,13 +224,24 @@ func logsArguments(scope LogScope) string {
 
 func scopeOptions(s *state.Swarm, selected string) []option {
 	options := []option{{Text: "everything"}}
-	for _, stack := range atMost(state.Where(s.Stacks, func(st *state.Stack) bool { return st.Name != "" }), pageRows) {
-		options = append(options, option{stack.Name, stack.Name, stack.Name == selected})
+	omitted := 0
+	add := func(name string, isListed bool) {
+		if isListed || name == selected {
+			options = append(options, nameOption(name, name == selected))
+		} else {
+			omitted++
+		}
+	}
+	for i, stack := range state.Where(s.Stacks, func(st *state.Stack) bool { return st.Name != "" }) {
+		add(stack.Name, i < pageRows)
 	}
 	for _, svc := range s.Services {
-		if (len(s.Services) <= maxAllServices || svc.Name == selected || svc.Stack != "" && svc.Stack == selected) && s.Stack(svc.Name) == nil {
-			options = append(options, option{svc.Name, svc.Name, svc.Name == selected})
+		if s.Stack(svc.Name) == nil {
+			add(svc.Name, len(s.Services) <= maxAllServices || svc.Stack != "" && svc.Stack == selected)
 		}
+	}
+	if omitted > 0 {
+		options = append(options, moreOptions(omitted))
 	}
 	return options
 }
@@ -221,7 +254,7 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 		return head{First: "Choose a stack or a service.", Second: fmt.Sprintf("These are %s, and the page reads at most %s.", summary.Count(scope.tasks, "task"), summary.Number(maxLogTasks))}
 	}
 	where := cmp.Or(scope.name, "all services")
-	h := head{First: fmt.Sprintf("%s of %s, from the last %s.", summary.Count(out.Read, "line"), where, age)}
+	h := head{First: fmt.Sprintf("%s of %s, %s.", summary.Count(out.Read, "line"), where, age)}
 	h.Second = "At most the last " + summary.Count(scope.Tail, "line") + " of each task were read."
 	if query != "" {
 		h.First = matchesSentence(out)
@@ -229,6 +262,9 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 		if out.Matched > 1 {
 			h.Second = "The first is from " + summary.Minute(out.FirstAt) + ". " + h.Second
 		}
+	}
+	if shown := min(out.Matched-out.Omitted, maxPageLines); shown < out.Matched {
+		h.Second = "Only the last " + summary.Verb(shown, "one is", summary.Number(shown)+" are") + " shown. " + h.Second
 	}
 	if len(out.Warnings) > 0 {
 		h.Icon, h.Second = iconWarn, h.Second+" Lines are missing: "+cut(strings.Join(out.Warnings, "; "), maxOutputLine)
@@ -238,7 +274,7 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 
 // searched returns which lines a search has covered.
 func searched(scope LogScope, out *Output, where, age string) string {
-	text := fmt.Sprintf("The nodes have searched the lines of %s from the last %s.", where, age)
+	text := fmt.Sprintf("The nodes have searched the lines of %s %s.", where, age)
 	if out.Matched >= scope.Tail {
 		text += " At most the last " + summary.Number(scope.Tail) + " matches of each task are counted."
 	}

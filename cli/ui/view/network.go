@@ -23,6 +23,12 @@ type networkPage struct {
 type option struct {
 	Value, Text string
 	Selected    bool
+	// Disabled is true for the option that counts those which are left out.
+	Disabled bool
+}
+
+func nameOption(name string, selected bool) option {
+	return option{Value: name, Text: name, Selected: selected}
 }
 
 // An answer says whether one service reaches another.
@@ -42,7 +48,7 @@ func Network(r Request) *Page {
 		}
 		services, body.Stack = stack.Services, stack.Name
 		for _, o := range s.Stacks {
-			body.Stacks = append(body.Stacks, option{o.Name, stackName(o.Name), o == stack})
+			body.Stacks = append(body.Stacks, option{Value: o.Name, Text: stackName(o.Name), Selected: o == stack})
 		}
 	}
 	body.Reach = newReach(s, services)
@@ -51,10 +57,11 @@ func Network(r Request) *Page {
 		return r.page("network", "/network", "Network", portsHead(s), body)
 	}
 	from, to := s.Service(r.Query.Get("from")), s.Service(r.Query.Get("to"))
-	for i, s := range atMost(services, pageRows) {
-		body.From = append(body.From, option{s.Name, s.Name, s == from})
-		body.To = append(body.To, option{s.Name, s.Name, s == to || to == nil && i == 1})
+	for i, s := range services {
+		body.From = append(body.From, nameOption(s.Name, s == from))
+		body.To = append(body.To, nameOption(s.Name, s == to || to == nil && i == 1))
 	}
+	body.From, body.To = shortened(body.From, pageRows, moreOptions), shortened(body.To, pageRows, moreOptions)
 	if from != nil && to != nil {
 		body.Answer, body.Command = newAnswer(r.Details), r.command("ctl network check "+from.Name+" "+to.Name)
 	}
@@ -63,11 +70,11 @@ func Network(r Request) *Page {
 
 func portsHead(s *state.Swarm) head {
 	var ways []string
-	open, name := 0, func(r formatter.PortRange) string { return r.Published() + limitNote(r) }
+	open := 0
 	for _, svc := range s.Services {
 		ranges := formatter.PortRanges(svc.Spec().GetPorts())
 		if open += len(svc.Spec().GetPorts()); len(ranges) > 0 {
-			ways = append(ways, svc.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), name), ", "))
+			ways = append(ways, svc.Name+" has "+summary.List(summary.Names(ranges, portName)))
 		}
 	}
 	h := head{First: "No port is open on every node."}
@@ -107,7 +114,11 @@ func networkItems(s *state.Swarm, picture reach, all bool) (items []item) {
 		items = append(items, item{Name: name, Kind: summary.List(n.GetSubnets()), Note: summary.Count(tasks, "task"), Users: notes[kinds[name]], Unused: tasks == 0})
 	}
 	slices.SortFunc(items, func(a, b item) int { return formatter.CompareNatural(a.Name, b.Name) })
-	return atMost(items, maxSlots)
+	items = atMost(items, maxSlots)
+	if more := len(s.Networks) - len(items); more > 0 {
+		items = append(items, moreItems(more))
+	}
+	return items
 }
 
 func newAnswer(d Details) *answer {
@@ -117,7 +128,7 @@ func newAnswer(d Details) *answer {
 	case d.Network == nil:
 		return &answer{iconMove, "The node is being asked."}
 	case len(faults) > 0:
-		return &answer{iconOff, "No: " + faults[0]}
+		return &answer{iconOff, "No: " + strings.Join(faults, "; ")}
 	case len(unchecked) > 0:
 		return &answer{iconInfo, "Its node finds nothing in the way, but has not checked " + strings.Join(unchecked, "; ") + "."}
 	}

@@ -135,6 +135,8 @@ type nodePage struct {
 	Certificate  *certificate
 	Links        []nodeLinkRow
 	Command      string
+	// MoreEvents and MoreLinks count what the lists leave out.
+	MoreEvents, MoreLinks string
 }
 
 // A faultRow is a fault on the page of its node.
@@ -191,12 +193,14 @@ func Node(r Request) *Page {
 	if n == nil {
 		return NotFound(r, "node "+r.Ref)
 	}
-	entries := state.Where(summary.History(s.Events), func(e summary.Entry) bool { return e.Node == n.Name })
+	entries := summary.NodeHistory(s.Events, n.Name)
 	body := nodePage{
 		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: faultRows(r, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
-		Gauges: gauges(n), Machine: slices.Concat(machine(s, n), nodePlugins(n), attachments(r.Details.ClusterVolumes)),
+		Gauges: gauges(n), Machine: slices.Concat(machine(s, n), nodePlugins(n), shortened(attachments(r.Details.ClusterVolumes), maxRows, moreSettings)),
 		Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
 	}
+	body.MoreEvents = notShown(len(entries)-len(body.Events), "event")
+	body.MoreLinks = notShown(len(r.Details.Network.GetNetwork().GetLinks())-len(body.Links), "link")
 	body.HasCondition = len(body.Faults) > 0 || n.Presence == state.Present && !s.InTeams && body.Why == nil
 	body.Slots, body.MoreSlots = slotRows(s, worstSlots(n.Slots))
 	h := head{Path: []link{{Text: "Nodes", Path: "/nodes"}}, Hex: body.Hex, First: n.Name, Second: summary.Node(s, n, body.Why != nil), Actions: r.actions(action.Target{Node: n})}

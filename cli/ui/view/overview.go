@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"html/template"
+	"net"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 )
@@ -20,9 +22,11 @@ type overview struct {
 	Table    serviceTable
 	Comb     template.HTML
 	Nodes    []nodeRow
-	Timeline timeline
-	Events   []eventRow
-	Command  string
+	// NodesNote says which nodes have a row, if not all do.
+	NodesNote string
+	Timeline  timeline
+	Events    []eventRow
+	Command   string
 }
 
 // A fact is a figure below the first lines.
@@ -46,7 +50,7 @@ func Overview(r Request) *Page {
 		Unread: len(s.Nodes) == 0, Facts: facts(s), Ways: ways(s), Table: overviewTable(s), Command: r.command("ctl explain"),
 		Timeline: swarmTimeline(s, entries, maxOverviewLanes), Events: recentRows(s, atMost(entries, maxRecent)),
 	}
-	body.Comb, body.Nodes = overviewNodes(s)
+	body.Comb, body.Nodes, body.NodesNote = overviewNodes(s)
 	if len(s.Services) == 0 && s.Contact == state.Live {
 		body.Command = r.command(summary.FirstCommand(s))
 	}
@@ -81,19 +85,35 @@ func facts(s *state.Swarm) []fact {
 const maxFacts = 4
 
 func failureFacts(s *state.Swarm) (all []fact) {
-	for _, f := range atMost(s.Failures, maxFacts) {
-		all = append(all, fact{Name: cmp.Or(f.Host, "Managers"), Value: "No answer", Note: summary.Failure(f), Icon: iconBad})
+	for _, f := range s.Failures {
+		next := fact{Name: cmp.Or(f.Host, "Managers"), Value: "No answer", Note: summary.Failure(f), Icon: iconBad}
+		switch {
+		case f.IsOutOfContact():
+			next.Value = "No quorum"
+		case f.RefusesUser():
+			next.Value = "Access refused"
+		}
+		all = append(all, next)
 	}
-	return all
+	return fitFacts(all, maxFacts)
+}
+
+// fitFacts returns at most n facts about managers. If there are more, the last one names the others.
+func fitFacts(all []fact, n int) []fact {
+	if len(all) <= n {
+		return all
+	}
+	others := summary.Names(all[n-1:], func(f fact) string { return f.Name })
+	return append(all[:n-1], fact{Name: summary.Count(len(others), "more manager"), Value: "No answer", Note: summary.List(others), Icon: iconBad})
 }
 
 func noLeaderFacts(s *state.Swarm) []fact {
 	all := []fact{managersFact(s)}
-	for _, n := range atMost(unreachable(s), maxFacts-2) {
+	for _, n := range unreachable(s) {
 		since := summary.Age(s.Since(n.GetManager().GetUnreachableSince()))
 		all = append(all, fact{Name: n.Name, Value: "No answer", Note: n.GetManager().GetAddress() + ", for " + since, Icon: iconBad})
 	}
-	return append(all, fact{Name: "Changes", Value: "Refused", Note: "for " + summary.Age(s.Since(s.AsOf)), Icon: iconBad})
+	return append(fitFacts(all, maxFacts-1), fact{Name: "Changes", Value: "Refused", Note: "for " + summary.Age(s.Since(s.AsOf)), Icon: iconBad})
 }
 
 func unreachable(s *state.Swarm) []*state.Node {
@@ -172,12 +192,16 @@ func shares(used, capacity state.Usage) (cpu, memory percent) {
 
 // ways returns what to do without a leader. The commands are for other hosts, so they have no flags of the viewer.
 func ways(s *state.Swarm) []way {
-	lost, source := unreachable(s), s.Source()
-	if s.Contact != state.NoLeader || len(lost) == 0 || source == nil {
+	lost, survivor, voters := lostManagers(s)
+	if len(lost) == 0 || survivor == "" {
 		return nil
 	}
-	names := summary.List(summary.Names(lost, summary.NodeName))
-	missing := max(1, len(s.Voters())/2+1-(len(s.Voters())-len(lost)))
+	names := summary.List(lost)
+	missing := max(1, voters/2+1-(voters-len(lost)))
+	verb := " are"
+	if len(lost) == 1 && names != otherManagers {
+		verb = " is"
+	}
 	start := "Start " + names + " again"
 	switch {
 	case missing == 1:
@@ -186,25 +210,78 @@ func ways(s *state.Swarm) []way {
 		start = fmt.Sprintf("Start %d of %s again", missing, names)
 	}
 	return []way{
-		{start, "The swarm then has a leader again within seconds. If the host runs, its daemon says what is wrong.", lost[0].Name, "journalctl -u skep -n 50"},
-		{"Only if " + names + summary.Verb(len(lost), " is", " are") + " lost for good",
-			"Continue with " + source.Name + " alone. First make sure that no other manager can come back: they would form a second swarm.",
-			source.Name, "ctl swarm init --force-new-cluster"},
+		{start, "The swarm then has a leader again within seconds. If the host runs, its daemon says what is wrong.", lost[0], "journalctl -u skep -n 50"},
+		{"Only if " + names + verb + " lost for good",
+			"Continue with " + survivor + " alone. First make sure that no other manager can come back: they would form a second swarm.",
+			survivor, "ctl swarm init --force-new-cluster"},
 	}
+}
+
+// lostManagers returns the managers that a swarm without a quorum lacks, one that runs, and the number of all.
+func lostManagers(s *state.Swarm) (lost []string, survivor string, voters int) {
+	lastKnown := summary.Names(unreachable(s), summary.NodeName)
+	if source := s.Source(); s.Contact == state.NoLeader && source != nil {
+		return lastKnown, source.Name, len(s.Voters())
+	}
+	// After some minutes, the managers that run refuse each read. Only the errors then tell which managers are lost.
+	var running []string
+	for _, f := range s.Failures {
+		if f.IsOutOfContact() {
+			running = append(running, managerAt(s, f.Host))
+		} else {
+			lost = append(lost, managerAt(s, f.Host))
+		}
+	}
+	slices.SortFunc(lost, formatter.CompareNatural)
+	switch source := s.Source(); {
+	case len(running) == 0:
+		return nil, "", 0
+	case len(s.Failures) == 1 && source != nil && len(lastKnown) > 0: // the page knows only one manager, as at the socket of a node
+		return lastKnown, source.Name, len(s.Voters())
+	case len(lost) == 0:
+		return []string{otherManagers}, running[0], 0
+	}
+	return lost, running[0], max(len(s.Voters()), len(s.Failures))
+}
+
+// otherManagers stands for lost managers whose names are not known.
+const otherManagers = "the other managers"
+
+// managerAt returns the name of the manager that a client reaches at a host, or else the host.
+func managerAt(s *state.Swarm, host string) string {
+	address := strings.TrimPrefix(host, "tcp://")
+	name, _, _ := net.SplitHostPort(address) // empty for a socket
+	for _, n := range s.Voters() {
+		if n.GetManager().GetAddress() == address || n.Name == name {
+			return n.Name
+		}
+	}
+	if name == "" {
+		return "this manager"
+	}
+	return name
 }
 
 // maxAllNodes is the number of nodes up to which the first page lists all.
 const maxAllNodes = 40
 
 // overviewNodes returns a row for each node, or else a comb and rows for the nodes that need a look.
-func overviewNodes(s *state.Swarm) (picture template.HTML, rows []nodeRow) {
+func overviewNodes(s *state.Swarm) (picture template.HTML, rows []nodeRow, note string) {
 	var hexes []hex
 	for _, n := range s.Nodes {
 		row := newNodeRow(s, n)
 		rows, hexes = append(rows, row), append(hexes, row.Hex)
 	}
 	if len(rows) <= maxAllNodes {
-		return "", rows
+		return "", rows, ""
 	}
-	return comb(hexes), atMost(state.Where(loudFirst(rows), func(n nodeRow) bool { return n.urgency() < quiet }), maxRows/2)
+	loud := state.Where(loudFirst(rows), func(n nodeRow) bool { return n.urgency() < quiet })
+	note = "Only the nodes that need a look are listed."
+	if len(loud) > maxRows/2 {
+		note = fmt.Sprintf("%s nodes need a look, and the first %d are listed.", summary.Number(len(loud)), maxRows/2)
+	}
+	if len(hexes) > maxComb {
+		note += " The picture has the first " + summary.Count(maxComb, "node") + "."
+	}
+	return comb(hexes), atMost(loud, maxRows/2), note
 }

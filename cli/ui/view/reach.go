@@ -65,6 +65,8 @@ const unreached = math.MaxInt
 const (
 	maxColumns   = 12
 	maxReachRows = 60
+	// maxReachPorts limits the ports of a row. The others are counted.
+	maxReachPorts = 12
 )
 
 func networkKinds(s *state.Swarm) map[string]networkKind {
@@ -96,7 +98,7 @@ func entrances(s *state.Service) []string {
 	if usesHostNetwork(s) {
 		return []string{clusterspec.HostNetwork}
 	}
-	return atMost(openPorts(s), 2)
+	return shortened(openPorts(s), maxReachPorts, plusMore)
 }
 
 // walk returns the steps from an open port to each service, and all networks in the order in which they are reached.

@@ -39,12 +39,19 @@ func newRecoveryChart(s *state.Swarm, n *state.Node) *recoveryChart {
 	}
 	sc := newScale(r, elapsed)
 	chart := &recoveryChart{Node: n.Name, Ticks: sc.ticks(), Foot: "Time since the last contact with " + n.Name + " at " + summary.Clock(r.LostAt) + "."}
+	switch r.Bound {
+	case state.AtMost:
+		chart.Foot = "Time since the swarm lost its leader at " + summary.Clock(r.LostAt) + ". " + n.Name + " was lost then, or before the swarm had a leader again."
+	case state.AtLeast:
+		chart.Foot = "Time since the swarm has had a leader again, at " + summary.Clock(r.LostAt) + ". " + n.Name + " was lost before that."
+	case state.Exactly:
+	}
 	shown := r.Moves[max(0, len(r.Moves)-maxRows):]
 	if more := len(r.Moves) - len(shown); more > 0 {
 		chart.Foot += " " + summary.Number(more) + " more, which came first, " + summary.Verb(more, "is", "are") + " not shown."
 	}
 	for _, m := range shown {
-		chart.Rows = append(chart.Rows, sc.row(m, n))
+		chart.Rows = append(chart.Rows, sc.row(m, r))
 	}
 	return chart
 }
@@ -95,15 +102,15 @@ func (sc scale) ticks() []tick {
 	return ticks
 }
 
-func (sc scale) row(m state.Move, lost *state.Node) recoveryRow {
+func (sc scale) row(m state.Move, r *state.Recovery) recoveryRow {
 	row := recoveryRow{Slot: link{Text: m.Name(), Path: servicePath(m.Service.Name)}, Icon: slotIcon(m.Slot), Text: summary.SlotWithWait(m.Slot)}
-	if m.Node != lost {
+	if m.Node != r.Node {
 		row.To = nodeLink(m.Node)
 	}
 	gap := sc.end
 	switch {
 	case m.After > 0:
-		row.Text, gap = "runs after "+summary.Seconds(m.After), m.After.Seconds()
+		row.Text, gap = "runs after "+r.Bound.Of(summary.Seconds(m.After)), m.After.Seconds()
 	case m.Back:
 		row.Text, gap = "runs", sc.down
 	case m.Phase == state.Lost:

@@ -20,6 +20,10 @@ type SecurityDetails struct {
 	Checks []*controlv1.SwarmCheck
 	Users  []*modelv1.User
 	Tokens []*modelv1.JoinToken
+	// AdvisoryAt is when the advisory checks ran, or 0 if they have not run yet. AdvisoryIsKept is true if their results are
+	// older than the others.
+	AdvisoryAt     int64
+	AdvisoryIsKept bool
 }
 
 // The view shows this many objects of a check, and of each list beside the checks. A command shows all.
@@ -28,6 +32,7 @@ const maxWeakObjects, maxCredentials = 8, 12
 type securityPage struct {
 	Findings    []securityFinding
 	Passed      string
+	Note        string
 	Credentials []credentialList
 	Command     string
 }
@@ -53,7 +58,9 @@ type credentialList struct {
 // Security is the page of "ctl swarm check", with the users, join tokens and certificates of the swarm.
 func Security(r Request) *Page {
 	d := r.Details.Security
-	withoutBody := func(l summary.Lines) *Page { return r.page("empty", "/security", "Security", headOf(l), nil) }
+	withoutBody := func(l summary.Lines) *Page {
+		return r.page("security", "/security", "Security", headOf(l), securityPage{})
+	}
 	switch {
 	case !r.IsAdmin():
 		p := withoutBody(summary.Lines{First: "This view is for admins.", Second: "It lists the weak points of the whole swarm."})
@@ -79,8 +86,30 @@ func Security(r Request) *Page {
 			body.Findings = append(body.Findings, r.securityFinding(c))
 		}
 	}
-	body.Passed = strings.Join(passed, ", ")
-	return r.page("security", "/security", "Security", headOf(summary.Security(d.Checks)), body)
+	body.Passed, body.Note = strings.Join(passed, ", "), advisoryNote(d)
+	lines := summary.Security(d.Checks)
+	if d.AdvisoryAt == 0 {
+		lines.Second += " " + body.Note
+	}
+	return r.page("security", "/security", "Security", headOf(lines), body)
+}
+
+// advisoryNote names the checks of "ctl swarm check" that have no current result, or returns "".
+func advisoryNote(d SecurityDetails) string {
+	missing := state.Where(formatter.AdvisoryChecks(), func(name string) bool {
+		return !slices.ContainsFunc(d.Checks, func(c *controlv1.SwarmCheck) bool { return c.GetName() == name })
+	})
+	if d.AdvisoryAt == 0 {
+		return "Not checked yet: " + strings.Join(missing, ", ") + "."
+	}
+	var notes []string
+	if len(missing) > 0 {
+		notes = append(notes, "Not checked, because the manager is too old: "+strings.Join(missing, ", ")+".")
+	}
+	if d.AdvisoryIsKept {
+		notes = append(notes, "The results about backups and losses are from "+summary.Minute(d.AdvisoryAt)+".")
+	}
+	return strings.Join(notes, " ")
 }
 
 func (r Request) securityFinding(c *controlv1.SwarmCheck) securityFinding {

@@ -80,8 +80,8 @@ func Service(r Request) *Page {
 		return NotFound(r, "service "+r.Ref)
 	}
 	body := servicePage{
-		Why: newWhy(r, needsOperator(svc)), Blocks: blocks(s, svc, r.Details), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
-		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: strings.Join(atMost(r.Output.Warnings, 1), ""),
+		Why: newWhy(r, needsOperator(svc)), Blocks: blocks(s, svc, r.Details), Environment: shortened(svc.GetTemplate().GetContainer().GetEnv(), pageRows, andMore),
+		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: logNote(svc, r.Output.Warnings),
 		LogPath: "/logs?" + url.Values{"in": {svc.Name}}.Encode(), Command: r.command("ctl service ps " + svc.Name),
 	}
 	body.Slots, body.MoreSlots = slotRows(s, svc.Slots)
@@ -94,6 +94,15 @@ func Service(r Request) *Page {
 		h.Path = append(h.Path, link{Text: svc.Stack, Path: stackPath(svc.Stack)})
 	}
 	return r.page("service", "/", svc.Name, h, body)
+}
+
+// logNote says which lines the page of a service lacks.
+func logNote(svc *state.Service, warnings []string) string {
+	notes := shortened(warnings, 1, func(more int) string { return summary.Count(more, "more warning") })
+	if len(svc.Slots) > maxSlots {
+		notes = slices.Concat([]string{fmt.Sprintf("of %d of %s", maxRows, summary.Count(len(svc.Slots), "task"))}, notes)
+	}
+	return strings.Join(notes, "; ")
 }
 
 // needsOperator reports whether a service has a fault. A canary that waits for its promotion is not a fault.
@@ -109,7 +118,7 @@ func newWhy(r Request, urgent bool) *why {
 	}
 	w := &why{
 		Icon: iconInfo, Cause: findings[0].GetCause(), Evidence: findings[0].GetEvidence(), Command: r.command(findings[0].GetCommand()),
-		Others: summary.Names(atMost(findings[1:], maxFindings), (*controlv1.Finding).GetCause),
+		Others: shortened(summary.Names(findings[1:], (*controlv1.Finding).GetCause), maxFindings, andMore),
 		Output: strings.Join(summary.Names(r.Details.LastOutput, func(l logs.Line) string { return cut(l.Text, maxOutputLine) }), "\n"),
 	}
 	if urgent {
@@ -145,8 +154,12 @@ func slotRows(s *state.Swarm, slots []*state.Slot) (rows []slotRow, more string)
 	histories := 0
 	for i, slo := range slots {
 		row := newSlotRow(s, slo)
-		if row.ID = fmt.Sprint("slot-", i+1); slo.Phase == state.Failing && histories < maxHistories {
-			row.Attempts, histories = attempts(s, slo), histories+1
+		if row.ID = fmt.Sprint("slot-", i+1); slo.Phase == state.Failing {
+			limit := maxAttempts
+			if histories++; histories > maxHistories {
+				limit = 0
+			}
+			row.Attempts = shortened(attempts(s, slo), limit, func(more int) attempt { return attempt{Icon: iconOff, Text: notShown(more, "task")} })
 		}
 		rows = append(rows, row)
 	}
@@ -173,7 +186,7 @@ func slotIcon(s *state.Slot) icon {
 }
 
 func attempts(s *state.Swarm, slo *state.Slot) (all []attempt) {
-	for _, task := range atMost(state.Where(slo.Tasks, func(o *controlv1.TaskView) bool { return o != slo.Task }), maxAttempts) {
+	for _, task := range state.Where(slo.Tasks, func(o *controlv1.TaskView) bool { return o != slo.Task }) {
 		status := task.GetTask().GetStatus()
 		a := attempt{
 			Icon: iconOff, Text: formatter.Title(taskstate.Name(status.GetState())), Node: task.GetNodeName(), Version: summary.Version(task.GetImage()),

@@ -17,6 +17,8 @@ import (
 type serviceTable struct {
 	Groups []group
 	More   *link
+	// Note counts the services that need a look and have no row.
+	Note string
 }
 
 type group struct {
@@ -32,7 +34,7 @@ type serviceRow struct {
 	Icon                     icon
 	Cells                    cells
 	Note, Count, CPUs        string
-	Memory, Ports            string
+	Memory, Ports, AllPorts  string
 	Version, Changed         string
 }
 
@@ -43,6 +45,8 @@ const (
 	maxRows = 24
 	// maxNote limits the characters of a note in a row.
 	maxNote = 44
+	// maxRowPorts limits the ports in a row. The others are counted.
+	maxRowPorts = 3
 )
 
 // overviewTable lists all services, or else those that are not quiet and then a row for each stack.
@@ -51,8 +55,12 @@ func overviewTable(s *state.Swarm) serviceTable {
 		return serviceTable{Groups: groups(s, worstFirst(s.Services))}
 	}
 	loud := state.Where(s.Services, func(s *state.Service) bool { return urgency(s) < quiet })
+	more := len(loud) - maxRows
 	loud = atMost(worstFirst(loud), maxRows)
 	table := serviceTable{Groups: groups(s, loud), More: &link{Text: "All " + summary.Count(len(s.Services), "service"), Path: "/services"}}
+	if more > 0 {
+		table.Note = summary.Count(more, "more service") + summary.Verb(more, " needs a look, and is", " need a look, and are") + " not shown."
+	}
 	rest := group{ID: "stacks", Stack: link{Text: summary.Count(len(s.Stacks), "stack")}}
 	for _, stack := range atMost(s.Stacks, maxRows-len(loud)) {
 		rest.Rows = append(rest.Rows, stackRow(s, stack))
@@ -154,10 +162,14 @@ func cellsOf(s *state.Service) (c cells) {
 }
 
 func newServiceRow(s *state.Swarm, svc *state.Service) serviceRow {
+	ports := openPorts(svc)
 	row := serviceRow{
 		ID: "s-" + svc.Name, Name: svc.ShortName(), FullName: svc.Name, Path: servicePath(svc.Name), Icon: serviceIcon(svc), Cells: cellsOf(svc),
 		Note: cut(serviceNote(svc), maxNote), Count: fraction(svc.Up(), svc.Needed()), CPUs: cpus(svc.Usage, 1), Memory: summary.Bytes(svc.Usage.Memory),
-		Ports: strings.Join(atMost(openPorts(svc), 3), " "), Version: summary.ServiceVersion(svc), Changed: summary.Age(s.Since(svc.GetService().GetMeta().GetUpdatedAt())),
+		Ports: strings.Join(shortened(ports, maxRowPorts, plusMore), " "), Version: summary.ServiceVersion(svc), Changed: summary.Age(s.Since(svc.GetService().GetMeta().GetUpdatedAt())),
+	}
+	if len(ports) > maxRowPorts {
+		row.AllPorts = cut(strings.Join(ports, " "), maxOutputLine)
 	}
 	if svc.IsIdle() {
 		row.Count = ""
@@ -214,11 +226,12 @@ func worstSlots(slots []*state.Slot) []*state.Slot {
 }
 
 // openPorts returns the published ports of a service, and those that its tasks have on their nodes.
-func openPorts(s *state.Service) (ports []string) {
-	for _, r := range formatter.PortRanges(slices.Concat(s.Spec().GetPorts(), s.GetTemplate().GetHostPorts())) {
-		ports = append(ports, strings.TrimSuffix(r.Published()+"/"+r.Protocol(), "/tcp")+limitNote(r))
-	}
-	return ports
+func openPorts(s *state.Service) []string {
+	return summary.Names(formatter.PortRanges(slices.Concat(s.Spec().GetPorts(), s.GetTemplate().GetHostPorts())), portName)
+}
+
+func portName(r formatter.PortRange) string {
+	return strings.TrimSuffix(r.Published()+"/"+r.Protocol(), "/tcp") + limitNote(r)
 }
 
 // limitNote marks ports for some clients only.

@@ -30,8 +30,8 @@ func filled(all []setting) []setting {
 
 func blocks(s *state.Swarm, svc *state.Service, d Details) []block {
 	all := []block{
-		{"Connections", atMost(connections(s, svc), maxRows)},
-		{"Files and storage", atMost(slices.Concat(storage(svc.GetTemplate()), attachments(mountedBy(svc, d.ClusterVolumes)), backups(svc, d.Volumes)), maxRows)},
+		{"Connections", shortened(connections(s, svc), maxRows, moreSettings)},
+		{"Files and storage", shortened(slices.Concat(storage(svc.GetTemplate()), attachments(mountedBy(svc, d.ClusterVolumes)), backups(svc, d.Volumes)), maxRows, moreSettings)},
 		{"How it runs", howItRuns(svc)},
 	}
 	if svc.GetIdentity() != nil {
@@ -55,7 +55,7 @@ func identity(s *state.Swarm, names *modelv1.ServiceNames, certificates []*contr
 			well = append(well, row)
 		}
 	}
-	return atMost(slices.Concat([]setting{{Name: "SPIFFE ID", Text: names.GetSpiffeId()}, {Name: "DNS names", Text: summary.List(names.GetDnsNames())}}, faulty, well), maxRows)
+	return shortened(slices.Concat([]setting{{Name: "SPIFFE ID", Text: names.GetSpiffeId()}, {Name: "DNS names", Text: summary.List(names.GetDnsNames())}}, faulty, well), maxRows, moreSettings)
 }
 
 func connections(s *state.Swarm, svc *state.Service) []setting {

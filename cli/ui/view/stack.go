@@ -36,7 +36,7 @@ func Stack(r Request) *Page {
 	}
 	body := stackPage{
 		Table: pagedTable(r, stack.Services), Reach: newReach(s, stack.Services),
-		Files:    atMost(slices.Concat(clusterVolumes(stack, r.Details), volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots),
+		Files:    shortened(slices.Concat(clusterVolumes(stack, r.Details), volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots, moreItems),
 		Timeline: stackTimeline(s, stack), Command: r.command("ctl stack services " + stack.Name),
 	}
 	for i := range body.Table.Groups {

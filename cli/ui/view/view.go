@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -80,6 +81,8 @@ type Output struct {
 	logs.Search
 	// Warnings are the reasons for which lines are missing.
 	Warnings []string
+	// Omitted counts the matches before the first line of the page.
+	Omitted int
 }
 
 // A Page is a view with its values.
@@ -96,6 +99,9 @@ type Page struct {
 	Body   any
 	layout string // name of the template
 }
+
+// Layout names the structure of the page. Patches cannot turn a page into one with another layout.
+func (p *Page) Layout() string { return p.layout }
 
 // A frame is what surrounds each view.
 type frame struct {
@@ -254,8 +260,31 @@ func paged[T any](r Request, list []T) (part []T, next *link) {
 	return list[from:to], next
 }
 
-// atMost returns the first n elements of a list.
+// atMost returns the first n elements of a list. The caller must say on the page that there are more.
 func atMost[T any](list []T, n int) []T { return list[:min(len(list), n)] }
+
+// shortened returns the first n elements of a list. If there are more, it adds the element that rest makes from their number.
+func shortened[T any](list []T, n int, rest func(more int) T) []T {
+	if len(list) <= n {
+		return list
+	}
+	return append(slices.Clone(list[:n]), rest(len(list)-n))
+}
+
+// notShown counts the things that a list leaves out: "3 more events are not shown." It returns "" if there are none.
+func notShown(more int, thing string) string {
+	if more <= 0 {
+		return ""
+	}
+	return summary.Count(more, "more "+thing) + summary.Verb(more, " is", " are") + " not shown."
+}
+
+// These functions make the last element of a shortened list.
+func plusMore(more int) string      { return "+" + summary.Number(more) }
+func andMore(more int) string       { return "and " + summary.Number(more) + " more" }
+func moreSettings(more int) setting { return setting{Name: "…", Text: notShown(more, "row")} }
+func moreItems(more int) item       { return item{Name: andMore(more), Unused: true} }
+func moreOptions(more int) option   { return option{Text: andMore(more), Disabled: true} }
 
 // NotFound is the page for a path that leads to nothing. It becomes another one if the object appears.
 func NotFound(r Request, what string) *Page {

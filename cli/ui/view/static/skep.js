@@ -3,13 +3,20 @@
 const $ = (s, e = document) => e.querySelector(s), $$ = (s, e = document) => [...e.querySelectorAll(s)];
 
 // Live updates: the server sends whole elements with ids; each replaces the one with its id. Under the pointer nothing moves:
-// such a patch waits until the pointer has left. A hidden tab closes its stream, because a browser opens six connections to a host.
-const live = document.body.dataset.live, sign = $("#live"), waiting = new Map();
-let stream;
+// such a patch waits until the pointer has left, but at most for maxHold, and the page says "Paused" meanwhile.
+// A hidden tab closes its stream, because a browser opens six connections to a host.
+const live = document.body.dataset.live, sign = $("#live"), waiting = new Map(), maxHold = 5000, maxSilence = 15000;
+let stream, hold, watchdog;
+function release(patches = [...waiting.keys()]) {
+  for (const id of patches) if (waiting.has(id)) put(waiting.get(id), true);
+  show();
+}
 function show() {
+  if (!waiting.size) hold = clearTimeout(hold);
+  else hold ??= setTimeout(release, maxHold);
   const ok = stream.readyState === EventSource.OPEN && !$(".stale"), icon = $("[data-alert]") ? "/static/skep-alert.svg" : "/static/skep.svg";
   sign.classList.toggle("off", !ok);
-  sign.textContent = ok ? "Live" : "Not live";
+  sign.textContent = !ok ? "Not live" : waiting.size ? "Paused" : "Live";
   if ($("#icon").getAttribute("href") !== icon) $("#icon").href = icon;
 }
 function put(n, left) {
@@ -22,8 +29,8 @@ function put(n, left) {
   for (const d of $$("details[open]", o)) $("#" + CSS.escape(d.id), n)?.setAttribute("open", "");
   o.classList.remove("fresh");
   if (o.isEqualNode(n)) return;
-  if (!left && (o.matches("tbody:hover,ul:hover") || $("tbody:hover,.events:hover", o))) {
-    o.onmouseleave = () => waiting.has(n.id) && put(waiting.get(n.id), true);
+  if (!left && (o.matches("tbody:hover,ul:not(.facts):hover") || $("tbody:hover,.events:hover", o))) {
+    o.onmouseleave = () => release([n.id]);
     return waiting.set(n.id, n);
   }
   const links = "a,button,summary,input,select", focused = document.activeElement, at = $$(links, o).indexOf(focused);
@@ -31,9 +38,23 @@ function put(n, left) {
   o.replaceWith(n);
   if (at >= 0) ($$("a", n).find(a => a.href === focused.href) ?? $$(links, n)[at])?.focus(); // its row may have moved
 }
+function disconnect() {
+  clearTimeout(watchdog);
+  stream?.close();
+  if (stream) show();
+}
+// A connection can hang without an error, as an ssh tunnel does when the network changes.
+function heard() {
+  clearTimeout(watchdog);
+  watchdog = setTimeout(connect, maxSilence);
+}
 function connect() {
+  disconnect();
   stream = new EventSource(live);
-  stream.onopen = stream.onerror = show;
+  heard();
+  stream.onopen = () => { heard(); show(); };
+  stream.onerror = () => { clearTimeout(watchdog); show(); };
+  for (const name of ["alive", "patch", "lines"]) stream.addEventListener(name, heard);
   stream.addEventListener("patch", e => {
     const t = document.createElement("template");
     t.innerHTML = e.data;
@@ -46,7 +67,7 @@ function connect() {
 }
 if (live) {
   if (!document.hidden) connect();
-  document.addEventListener("visibilitychange", () => document.hidden ? stream?.close() : connect());
+  document.addEventListener("visibilitychange", () => document.hidden ? disconnect() : connect());
 }
 
 // Logs: new lines are added at the end. The page follows them until the reader scrolls up.
@@ -55,7 +76,7 @@ function add(lines) {
   const t = document.createElement("template"), follows = follow ? follow.ariaPressed === "true" : atEnd();
   t.innerHTML = lines;
   log.append(t.content);
-  while (log.children.length > 5000) log.firstElementChild.remove();
+  while (log.children.length > 5000) log.firstElementChild.remove(); // maxPageLines in logs.go
   if (follows) log.scrollTop = log.scrollHeight;
 }
 const atEnd = () => log.scrollTop + log.clientHeight > log.scrollHeight - 30;
@@ -113,7 +134,8 @@ const find = $("#jump input");
 find?.addEventListener("input", () => {
   const q = find.value.toLowerCase(), seen = new Set();
   const hits = $$(".list .name a, .stack a, .hosts a, .mgrs a, .tracks a").map(a => [a.title || ($("b,span", a) ?? a).textContent.trim(), a.href])
-    .filter(([n]) => q && n.toLowerCase().includes(q) && !seen.has(n) && seen.add(n)).slice(0, 8);
+    .filter(([n]) => q && n.toLowerCase().includes(q) && !seen.has(n) && seen.add(n));
+  if (hits.length > 8) hits.splice(8, Infinity, ["All results…", "/find?q=" + encodeURIComponent(q)]);
   $("#jump ul").replaceChildren(...hits.map(([n, href]) => {
     const li = document.createElement("li"), l = document.createElement("a");
     l.href = href; l.textContent = n;
