@@ -11,7 +11,7 @@ import (
 
 func TestAnOutageIncludesTheTimeWithoutALeader(t *testing.T) {
 	serve(t, uitest.Leaderless, func(s *site) {
-		s.wantOnPage("/events", "The swarm had no leader for 7 min", "w02 was back after up to 7 min.", "2 tasks ran elsewhere after up to 432.0 s")
+		s.wantOnPage("/events", "The swarm had no leader for 7 min", "w02 was back after up to 7m39s.", "2 tasks ran elsewhere after up to 432.0 s")
 		s.wantOnPage("/", "runs after up to 432.0 s", "Time since the swarm lost its leader")
 	})
 }

@@ -282,7 +282,11 @@ func describeAny(e state.Event) (Kind, string) {
 	if done, ok := pastTenses[e.GetAction()]; ok {
 		return Edit, because(done, e)
 	}
-	text := because(cmp.Or(happenings[e.GetAction()], strings.ReplaceAll(e.GetAction(), "-", " ")), e)
+	text := cmp.Or(happenings[e.GetAction()], strings.ReplaceAll(e.GetAction(), "-", " "))
+	if words, ok := volumeHappenings[e.GetAction()]; ok && e.GetType() == "volume" {
+		text = words + " " + cmp.Or(e.Attribute("node"), "a node")
+	}
+	text = because(text, e)
 	if e.User() != "" {
 		return Edit, text
 	}
@@ -295,7 +299,14 @@ var happenings = map[string]string{
 	"backup-saved": "saved a backup", "backup-failed": "failed to save a backup", "new-history": "began a new history",
 	"service-ca-rotated": "got a new CA for services", "root-rotation-start": "began a rotation of its root CA",
 	"root-rotation-phase": "continued the rotation of its root CA", "root-rotation-end": "ended the rotation of its root CA",
+	"unpin": "was unpinned", "driver-failed": "has a driver that fails",
 	"condemn-start": "began to replace its keys", "condemn-step": "continued to replace its keys", "condemn-end": "replaced its keys",
+}
+
+// volumeHappenings has the words for the actions of volumes that the name of a node follows.
+var volumeHappenings = map[string]string{
+	"pin": "was pinned to", "move": "moved to", "restore": "was restored on", "use": "now uses a copy on",
+	"attach": "was attached to", "detach": "was detached from",
 }
 
 // because adds the reason of an event to a text.

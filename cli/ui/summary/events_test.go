@@ -59,3 +59,13 @@ func TestANodeHasOnlyItsOwnFailures(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEventOfAVolumeIsASentence(t *testing.T) {
+	s := uitest.New(1, 0)
+	s.Event(ago(2), "volume", "pin", "data", "", "node", "w01")
+	s.Event(ago(1), "volume", "unpin", "data", "").By = "user:anna"
+	want := []string{"volume data was pinned to w01", "volume data was unpinned [anna]"}
+	if got := texts(summary.History(eventsOf(s))); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -26,8 +26,14 @@ type NodeFailure struct {
 	Took  time.Duration
 }
 
-// Away returns for how long a node that has returned was away: "up to 7 min".
-func (f NodeFailure) Away() string { return f.Bound.Of(Age(time.Duration(f.BackAt - f.LostAt))) }
+// Away returns for how long a node that has returned was away: "7 min" or "up to 7m39s".
+func (f NodeFailure) Away() string {
+	away := time.Duration(f.BackAt - f.LostAt)
+	if f.Bound == state.AtMost { // Age rounds down
+		return f.Bound.Of(away.Round(time.Second).String())
+	}
+	return f.Bound.Of(Age(away))
+}
 
 // NodeFailures returns the failures of nodes, the newest first: those that the managers have stored, and those that only
 // the events have.
