@@ -7,12 +7,13 @@ import (
 
 	"github.com/skep-project/skep/cli/ui/uitest"
 	"github.com/skep-project/skep/internal/rpc"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestAnOutageIncludesTheTimeWithoutALeader(t *testing.T) {
 	serve(t, uitest.Leaderless, func(s *site) {
-		s.wantOnPage("/events", "The swarm had no leader for 7 min", "w02 was back after up to 7m39s.", "2 tasks ran elsewhere after up to 432.0 s")
-		s.wantOnPage("/", "runs after up to 432.0 s", "Time since the swarm lost its leader")
+		s.wantOnPage("/events", "The swarm had no leader for 7 min", "w02 was back after up to 8 min.", "2 tasks ran elsewhere after up to 432.0 s")
+		s.wantOnPage("/", "runs after up to 432.0 s", "Time since the swarm lost its leader", "down for up to 8 min")
 	})
 }
 
@@ -44,4 +45,29 @@ func TestWhatToDoStaysWhenTheLastManagerStopsAnsweringReads(t *testing.T) {
 		}
 	})
 	serve(t, uitest.OutOfContact, func(s *site) { s.wantOnPage("/", steps...) })
+}
+
+func TestAnOpenPageMeasuresTheOutageThatANewLeaderHasNotSeen(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		s.swarm.Edit(func(s *uitest.Swarm) {
+			s.Managers[0].Off, s.Managers[1].Off, s.Managers[2].Silence = true, true, 2*time.Second
+		})
+		time.Sleep(10 * time.Second)
+		s.swarm.Edit(func(s *uitest.Swarm) {
+			const elected = -7 * time.Minute
+			s.Managers[0].Off, s.Managers[2].Silence, s.Elapsed = false, 0, 20*time.Second-elected
+			s.Event(uitest.Ago(elected), "node", "leader", "m1", "")
+			s.NodeFailures = []*modelv1.NodeFailure{{
+				Meta: &modelv1.Meta{CreatedAt: uitest.Ago(elected - 9*time.Second)}, Node: uitest.ID("m2"), Name: "m2",
+				LostAt: uitest.Ago(elected + time.Second), BackAt: uitest.Ago(elected - 20*time.Second),
+			}, {
+				Meta: &modelv1.Meta{CreatedAt: uitest.Ago(elected)}, Node: uitest.ID("m1"), Name: "m1", LostAt: uitest.Ago(elected), BackAt: uitest.Ago(elected),
+			}}
+		})
+		time.Sleep(15 * time.Second)
+		s.wantOnPage("/events", "The swarm had no leader for 7 min", "m2 was back after up to 8 min.")
+		if strings.Contains(s.get("/events"), "Back at that time") {
+			t.Error("m1 is said to be back at the beginning of the outage")
+		}
+	})
 }

@@ -131,6 +131,8 @@ func listNodes(ctx context.Context, m conn.Manager) *answer {
 // setContact records the result of a search. Without an answer, the last state stays. A refusal is no answer:
 // it does not tell which managers are lost.
 func (f *facts) setContact(best *answer, failures []Failure) {
+	before := *f
+	defer f.noteBlackout(&before)
 	f.failures = failures
 	if best == nil {
 		f.contact = NoAnswer

@@ -22,27 +22,59 @@ func (b Bound) Of(duration string) string {
 	return [...]string{Exactly: "", AtMost: "up to ", AtLeast: "at least "}[b] + duration
 }
 
-// leaseStart is the longest time between the event of a new leader and the beginning of the leases that it gives.
-const leaseStart = 2 * time.Second
+// The leases that a new leader gives begin at most leasesBefore before its event, and at most leasesAfter after it.
+const (
+	leasesBefore = 5 * time.Second
+	leasesAfter  = time.Second
+)
 
-// Leaderless returns for how long the swarm had no leader before the event of a new one. It returns 0 for another event, for an
-// ordinary election, and if the new leader was not running during that time.
-func (e Event) Leaderless() time.Duration {
-	d, _ := time.ParseDuration(e.Attribute("leaderless")) // 0 without the attribute
-	return d
+// A blackout is a time in which no manager with a quorum has answered a session. to is 0 while it lasts.
+type blackout struct{ from, to int64 }
+
+// maxBlackouts limits those that a session remembers. Beyond it, the oldest are dropped.
+const maxBlackouts = 100
+
+// noteBlackout records the beginning or the end of a blackout. before are the facts before the last search.
+func (f *facts) noteBlackout(before *facts) {
+	last := len(f.blackouts) - 1
+	switch {
+	case before.contact == Live && before.clock != 0 && f.contact != Live:
+		f.blackouts = append(slices.Clone(f.blackouts[max(0, last+2-maxBlackouts):]), blackout{from: f.now() - int64(f.silence)})
+	case f.contact == Live && last >= 0 && f.blackouts[last].to == 0:
+		f.blackouts = append(slices.Clone(f.blackouts[:last]), blackout{f.blackouts[last].from, f.now()})
+	}
+}
+
+// isFirstLeader reports whether e is the event of a leader that has seen no leader before itself, because it has just started.
+func (e Event) isFirstLeader() bool {
+	return e.Is("node", "leader") && e.Attribute("leader.old") == ""
+}
+
+// Leaderless returns for how long the swarm had no leader before the event of a new one. A leader that has just started does not
+// know that, but the Watcher can have seen it. The result is 0 if neither knows, for an ordinary election, and for another event.
+func (s *Swarm) Leaderless(e Event) time.Duration {
+	if d, err := time.ParseDuration(e.Attribute("leaderless")); err == nil {
+		return d
+	}
+	for _, b := range s.blackouts {
+		if e.isFirstLeader() && b.from < e.At && e.At <= b.to+int64(leasesBefore) {
+			return time.Duration(e.At - b.from)
+		}
+	}
+	return 0
 }
 
 // LastContact corrects the time at which the managers have recorded the loss of a node. A new leader gives each node a new
 // lease. So for a node that was lost while the swarm had no leader, the managers record the end of that period.
 func (s *Swarm) LastContact(recorded int64) (int64, Bound) {
 	for _, e := range slices.Backward(s.Events) {
-		if !e.Is("node", "leader") || time.Duration(recorded-e.At).Abs() > leaseStart {
+		if after := time.Duration(recorded - e.At); after < -leasesBefore || after > leasesAfter || !e.Is("node", "leader") {
 			continue
 		}
-		if without := e.Leaderless(); without > 0 {
+		if without := s.Leaderless(e); without > 0 {
 			return min(recorded, e.At-int64(without)), AtMost
 		}
-		if e.Attribute("leader.old") == "" { // it has just started, and has seen no leader before itself
+		if e.isFirstLeader() {
 			return recorded, AtLeast
 		}
 	}

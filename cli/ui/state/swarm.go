@@ -86,8 +86,9 @@ type Swarm struct {
 	// NodeFailures are those that the managers have stored, the newest first.
 	NodeFailures []*modelv1.NodeFailure
 
-	nodes    map[string]*Node    // by id
-	services map[string]*Service // by name
+	nodes     map[string]*Node    // by id
+	services  map[string]*Service // by name
+	blackouts []blackout
 }
 
 // A Stack is a set of services that were deployed together.
@@ -109,12 +110,13 @@ func (u Usage) Plus(v Usage) Usage { return Usage{u.CPUs + v.CPUs, u.Memory + v.
 // facts are the newest answers of the managers. Writers replace slices and maps and never change them, so that a
 // copy of the struct is a snapshot.
 type facts struct {
-	contact  Contact
-	failures []Failure
-	silence  time.Duration // since the answering manager had contact with the quorum
-	clock    int64         // of the answering manager
-	nodes    []*controlv1.NodeView
-	inTeams  bool
+	contact   Contact
+	failures  []Failure
+	silence   time.Duration // since the answering manager had contact with the quorum
+	clock     int64         // of the answering manager
+	nodes     []*controlv1.NodeView
+	inTeams   bool
+	blackouts []blackout
 	lists
 	events       []Event
 	eventsSince  int64
@@ -133,7 +135,7 @@ func newSwarm(f *facts) *Swarm {
 	s := &Swarm{
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
 		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
-		RootRotation: f.rotation, Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
+		blackouts: f.blackouts, RootRotation: f.rotation, Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
 		FloatingAddresses: f.cluster.GetFloatingAddresses(), BelowFloor: f.cluster != nil && f.cluster.GetFeatureLevel() < featurelevel.Floor,
 	}
 	s.addNodes(f)

@@ -320,8 +320,8 @@ func because(text string, e state.Event) string {
 // Events returns the first two lines about the last day. entries are those of all events of s.
 func Events(s *state.Swarm, entries []Entry) Lines {
 	l := lastFailureAndChange(s, entries)
-	if at := slices.IndexFunc(entries, func(e Entry) bool { return e.Leaderless() > 0 }); at >= 0 {
-		l.Second = sentences(fmt.Sprintf("The swarm had no leader for %s, until %s.", Age(entries[at].Leaderless()), Minute(entries[at].At)), l.Second)
+	if at := slices.IndexFunc(entries, func(e Entry) bool { return s.Leaderless(e.Event) > 0 }); at >= 0 {
+		l.Second = sentences(fmt.Sprintf("The swarm had no leader for %s, until %s.", Age(s.Leaderless(entries[at].Event)), Minute(entries[at].At)), l.Second)
 	}
 	return l
 }

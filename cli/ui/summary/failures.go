@@ -26,13 +26,21 @@ type NodeFailure struct {
 	Took  time.Duration
 }
 
-// Away returns for how long a node that has returned was away: "7 min" or "up to 7m39s".
-func (f NodeFailure) Away() string {
-	away := time.Duration(f.BackAt - f.LostAt)
-	if f.Bound == state.AtMost { // Age rounds down
-		return f.Bound.Of(away.Round(time.Second).String())
+// Away returns for how long a node that has returned was away: "7 min" or "up to 8 min".
+func (f NodeFailure) Away() string { return bounded(time.Duration(f.BackAt-f.LostAt), f.Bound) }
+
+// bounded is Age with a bound. Because Age rounds down, it adds a step to an upper bound.
+func bounded(d time.Duration, bound state.Bound) string {
+	switch {
+	case bound != state.AtMost:
+	case d < time.Hour:
+		d += time.Minute
+	case d < 2*day:
+		d += time.Hour
+	default:
+		d += day
 	}
-	return f.Bound.Of(Age(away))
+	return bound.Of(Age(d))
 }
 
 // NodeFailures returns the failures of nodes, the newest first: those that the managers have stored, and those that only

@@ -25,7 +25,8 @@ func CertificateEnd(s *state.Swarm, n *state.Node) string {
 func Absence(s *state.Swarm, n *state.Node) string {
 	text := map[state.Presence]string{state.Joining: "joining", state.Silent: "no answer", state.Down: "down"}[n.Presence]
 	if at := n.Status().GetLostSince(); at != 0 && n.Absent() {
-		text += " for " + Age(s.Since(at))
+		at, bound := s.LastContact(at)
+		text += " for " + bounded(s.Since(at), bound)
 	}
 	return text
 }

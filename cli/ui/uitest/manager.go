@@ -70,7 +70,7 @@ func (m *Manager) ListNodes(ctx context.Context, _ *controlv1.ListNodesRequest, 
 		for _, n := range s.Nodes {
 			n.Self = n == s.Node(m.Name)
 		}
-		return &controlv1.ListNodesResponse{Nodes: s.Nodes, Clock: Now.UnixNano()}
+		return &controlv1.ListNodesResponse{Nodes: s.Nodes, Clock: Now.Add(s.Elapsed).UnixNano()}
 	})
 }
 

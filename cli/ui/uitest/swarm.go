@@ -53,6 +53,8 @@ type Swarm struct {
 	RootRotation *controlv1.RotationView
 	// FloatingAddresses are those of the settings.
 	FloatingAddresses []*modelv1.FloatingAddress
+	// Elapsed is how far the clocks of the managers are after Now.
+	Elapsed time.Duration
 	// FeatureLevel is the level of the swarm.
 	FeatureLevel uint32
 	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.

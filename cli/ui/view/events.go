@@ -241,7 +241,7 @@ func failureRows(s *state.Swarm) (rows []failureRow, more string) {
 		if f.Bound == state.AtMost {
 			row.When, row.Cause = dayName(s, f.LostAt)+" "+summary.Minute(f.LostAt), "Lost while the swarm had no leader"
 		}
-		if f.Restart {
+		if f.Restart && f.Bound != state.AtMost {
 			row.Hex, row.End = hexReady, "Back at that time"
 		} else if f.BackAt != 0 {
 			row.Hex, row.End = hexReady, "Back after "+f.Away()
