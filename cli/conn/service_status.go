@@ -57,7 +57,7 @@ func SetStatus(services []*controlv1.ServiceView, tasks []*controlv1.TaskView, n
 		own := tasksOf[string(v.GetService().GetId())]
 		v.Status = servicestatus.FromViews(v, own, func(x id.ID) *modelv1.Node { return byID[x] }, now)
 		v.Running = v.GetStatus().GetRunning()
-		servicestatus.Shorten(v.GetStatus())
+		servicestatus.Shorten(v.GetStatus(), servicestatus.MaxWatchedSlots)
 		states = append(states, &controlv1.WatchServiceStatusResponse{Id: v.GetService().GetId(), Service: v, Tasks: own, Now: now})
 	}
 	return states

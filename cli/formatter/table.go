@@ -135,7 +135,7 @@ func oneLine(row Row) Row {
 	row = maps.Clone(row)
 	for field, value := range row {
 		if text, ok := value.(string); ok {
-			row[field] = iostreams.Printable(strings.NewReplacer("\t", " ", "\n", " ").Replace(text))
+			row[field] = iostreams.Printable(strings.ReplaceAll(strings.ReplaceAll(text, "\t", " "), "\n", " "))
 		}
 	}
 	return row

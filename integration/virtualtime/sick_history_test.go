@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent/exec/exectest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/status"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -209,6 +210,9 @@ func (h *sickHistory) wantAllRunning(tag string) {
 		}
 	}
 	for name, want := range sickServices {
+		if status := status.NewReader(s).Of(s.ServiceByName(name)); status.GetRunning() != want || status.GetReason() != 0 {
+			h.c.t.Errorf("%s has the status %v, want %d running tasks and no fault", name, status, want)
+		}
 		if got[name] != want {
 			h.c.t.Errorf("%d programs of %s run, want %d\n%s", got[name], name, want, h.traceOf(name))
 		}

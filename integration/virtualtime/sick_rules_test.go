@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/sickness"
+	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,6 +27,8 @@ type sickRules struct {
 	// ranAt has the last time at which the program of a task ran, and home the last host on which a slot has served.
 	ranAt map[id.ID]time.Time
 	home  map[slot]*host
+	// ranSince has the first time at which the program of a task ran.
+	ranSince map[id.ID]time.Time
 }
 
 func newSickRules(c *cluster) *sickRules {
@@ -32,6 +36,7 @@ func newSickRules(c *cluster) *sickRules {
 	c.observer = j
 	return &sickRules{
 		judge: j, sick: map[*host]bool{}, wellSince: map[*host]time.Time{}, ranAt: map[id.ID]time.Time{}, home: map[slot]*host{}, disturbedAt: time.Now(),
+		ranSince: map[id.ID]time.Time{},
 	}
 }
 
@@ -81,6 +86,7 @@ func (r *sickRules) pass(d time.Duration) {
 		}
 		r.checkPrograms()
 		r.checkEndedPrograms()
+		r.checkStatus()
 	}
 }
 
@@ -157,6 +163,39 @@ func (r *sickRules) checkEndedPrograms() {
 		r.require(sickness.OfTask(s.Node(t.Node).GetStatus(), t.ID).GetProgramEnded(), "an ended program gets no connections after 5 s", t)
 		if replaceable := t.Slot != 0 && !hasData(s, t) && 2*len(r.sick) < len(r.c.hosts); replaceable && rested {
 			r.require(served < 80*time.Second, "an ended program is replaced in time", t)
+		}
+	}
+}
+
+// checkStatus compares the status of each service with the programs that really run. A report may take 5 s.
+func (r *sickRules) checkStatus() {
+	const delay = 5 * time.Second
+	s, programs := r.state(), r.programs()
+	for task := range programs {
+		r.ranSince[task] = cmp.Or(r.ranSince[task], time.Now())
+	}
+	if time.Now().Before(r.blindUntil) {
+		return
+	}
+	statuses := status.NewReader(s)
+	for svc := range s.Services() {
+		got, running := statuses.WithSlots(svc), uint64(0)
+		for _, slot := range got.GetSlots() {
+			t := s.Task(id.Of(slot.GetTask()))
+			if t == nil {
+				continue
+			}
+			w := programs[t.ID]
+			if slot.GetRunning() {
+				running++
+				reportedLately := time.Since(time.Unix(0, t.RanAt)) < delay // a hung start is reported late, also of an ended program
+				r.require(time.Since(r.ranAt[t.ID]) < delay || reportedLately, "a slot that counts as running has a program", t)
+			} else if w != nil && t.HoldsReplica() && time.Since(r.ranSince[t.ID]) > delay && time.Since(r.wellSince[w]) > 3*delay {
+				r.require(false, "a program on a healthy host counts as running", t)
+			}
+		}
+		if got.GetRunning() != running || got.GetState() == servicestatus.Converged && running < got.GetDesired() || running == 0 && got.GetDesired() > 0 && !got.GetDown() && svc.GetJob() == nil {
+			r.faultf("the counts and the state follow from the slots", svc, "%v", got)
 		}
 	}
 }

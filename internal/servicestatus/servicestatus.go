@@ -3,7 +3,7 @@
 //
 // It owns every judgment of tasks that users see: which ones count as running, the phase of each slot, and the state of the
 // service with its cause. Lists, waits, explain, the web UI and the metrics only present the result. Package orchestrate decides
-// what happens to the tasks.
+// what happens to the tasks. docs/dev/decisions/0118-one-status-of-a-service.md has the reasons.
 //
 // Invariant: the package is pure, so the same input gives the same status.
 package servicestatus
@@ -251,12 +251,15 @@ func (j *judge) addNodeSlots() {
 	slices.SortStableFunc(j.Slots, func(a, b *controlv1.SlotStatus) int { return cmp.Compare(a.GetName(), b.GetName()) })
 }
 
-// maxWatchedSlots limits the slots in the result of Shorten.
-const maxWatchedSlots = 20
+// The limits of slots in the answers of GetService and of WatchServiceStatus.
+const (
+	MaxSlots        = 1000
+	MaxWatchedSlots = 20
+)
 
-// Shorten leaves the worst slots in s, in their order, so that a message about a large service stays small.
-func Shorten(s *controlv1.ServiceStatus) {
-	if len(s.GetSlots()) <= maxWatchedSlots {
+// Shorten leaves the worst slots in s, at most limit, in their order. So a message about a large service stays small.
+func Shorten(s *controlv1.ServiceStatus, limit int) {
+	if len(s.GetSlots()) <= limit {
 		return
 	}
 	rank := func(s *controlv1.SlotStatus) int {
@@ -265,6 +268,9 @@ func Shorten(s *controlv1.ServiceStatus) {
 		}
 		return 2*int(s.GetPhase()) + 1
 	}
-	worst := slices.SortedStableFunc(slices.Values(s.GetSlots()), func(a, b *controlv1.SlotStatus) int { return cmp.Compare(rank(a), rank(b)) })[:maxWatchedSlots]
-	s.Slots = slices.DeleteFunc(s.GetSlots(), func(x *controlv1.SlotStatus) bool { return !slices.Contains(worst, x) })
+	worst := make(map[*controlv1.SlotStatus]bool, limit)
+	for _, x := range slices.SortedStableFunc(slices.Values(s.GetSlots()), func(a, b *controlv1.SlotStatus) int { return cmp.Compare(rank(a), rank(b)) })[:limit] {
+		worst[x] = true
+	}
+	s.Slots = slices.DeleteFunc(s.GetSlots(), func(x *controlv1.SlotStatus) bool { return !worst[x] })
 }

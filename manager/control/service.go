@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -57,7 +58,7 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.GetServiceResponse{Service: visibleService(ctx, newServiceViewer(snap).viewWithSlots(svc))}, nil
+	return &controlv1.GetServiceResponse{Service: visibleService(ctx, newServiceViewer(snap).viewWithSlots(svc, servicestatus.MaxSlots))}, nil
 }
 
 // CreateService creates a service and its first revision.

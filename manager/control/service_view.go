@@ -30,8 +30,11 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 	return v.viewOf(svc, v.statuses.Of(svc))
 }
 
-func (v serviceViewer) viewWithSlots(svc *modelv1.Service) *controlv1.ServiceView {
-	return v.viewOf(svc, v.statuses.WithSlots(svc))
+// viewWithSlots is view with the worst slots, at most limit.
+func (v serviceViewer) viewWithSlots(svc *modelv1.Service, limit int) *controlv1.ServiceView {
+	s := v.statuses.WithSlots(svc)
+	servicestatus.Shorten(s.ServiceStatus, limit)
+	return v.viewOf(svc, s)
 }
 
 func (v serviceViewer) viewOf(svc *modelv1.Service, s servicestatus.Status) *controlv1.ServiceView {

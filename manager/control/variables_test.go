@@ -3,12 +3,10 @@ package control
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -41,27 +39,13 @@ var readersOfTemplates = map[protoreflect.Name]func(context.Context, *world) (pr
 		return <-watch.sent, nil
 	},
 	"WatchServiceStatus": func(ctx context.Context, w *world) (proto.Message, error) {
-		watch := &firstStatus{ctx: ctx}
-		err := w.WatchServiceStatus(&controlv1.WatchServiceStatusRequest{Services: [][]byte{w.Snapshot().ServiceByName("web").GetId()}}, watch)
-		if watch.sent == nil {
-			return nil, err
-		}
-		return watch.sent, nil
+		ctx, stop := context.WithCancel(ctx)
+		watch, ended := &statusStream{ctx: ctx, sent: make(chan *controlv1.WatchServiceStatusResponse, 1)}, make(chan error, 1)
+		req := &controlv1.WatchServiceStatusRequest{Services: [][]byte{w.Snapshot().ServiceByName("web").GetId()}}
+		go func() { ended <- w.WatchServiceStatus(req, watch) }()
+		defer func() { stop(); <-ended }()
+		return <-watch.sent, nil
 	},
-}
-
-// firstStatus is a stream that breaks after its first message.
-type firstStatus struct {
-	grpc.ServerStream
-	ctx  context.Context //nolint:containedctx // that of the stream
-	sent *controlv1.WatchServiceStatusResponse
-}
-
-func (s *firstStatus) Context() context.Context { return s.ctx }
-
-func (s *firstStatus) Send(m *controlv1.WatchServiceStatusResponse) error {
-	s.sent = m
-	return io.EOF
 }
 
 func TestOnlyThoseWhoMayChangeAServiceSeeTheValuesOfItsVariables(t *testing.T) {

@@ -83,8 +83,7 @@ func (v serviceViewer) watchedStatus(ctx context.Context, service id.ID, progres
 	if svc == nil {
 		return resp
 	}
-	resp.Service = visibleService(ctx, v.viewWithSlots(svc))
-	servicestatus.Shorten(resp.GetService().GetStatus())
+	resp.Service = visibleService(ctx, v.viewWithSlots(svc, servicestatus.MaxWatchedSlots))
 	for _, slot := range resp.GetService().GetStatus().GetSlots() {
 		for _, task := range [][]byte{slot.GetTask(), slot.GetSuccessor()} {
 			if len(task) > 0 {

@@ -119,8 +119,8 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 // Withdrawn reports whether the current task keeps running although it fails its health check.
 func (s *Slot) Withdrawn() bool { return s.status.GetWithdrawn() }
 
-// EndedByReboot reports whether the host of the current task has started again, and its agent has not reported the end of the task.
-func (s *Slot) EndedByReboot() bool {
+// HostRebooted reports whether the host of the current task has started again, and its agent has not reported the end of the task.
+func (s *Slot) HostRebooted() bool {
 	since := s.Task.GetUnknownSince()
 	return since != 0 && s.Node != nil && since == s.Node.Status().GetRebootedAt()
 }

@@ -170,7 +170,7 @@ func Stack(stack *state.Stack) string {
 func Slot(s *state.Slot) string {
 	switch s.Phase {
 	case state.Failing:
-		if s.EndedByReboot() {
+		if s.HostRebooted() {
 			return "ended with a reboot of its host"
 		}
 		if u := s.Unresponsive(); u != nil {

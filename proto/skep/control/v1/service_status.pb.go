@@ -302,7 +302,8 @@ type ServiceStatus struct {
 	LastFailure *TaskFailure `protobuf:"bytes,17,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
 	// The failure that has paused the last update or has rolled it back. Absent: there is none, or the task history lacks it.
 	UpdateFailure *TaskFailure `protobuf:"bytes,18,opt,name=update_failure,json=updateFailure,proto3" json:"update_failure,omitempty"`
-	// Sorted by number or node name. A replica whose first task is not created yet has no entry. ListServices leaves them out.
+	// Sorted by number or node name. A replica whose first task is not created yet has no entry. GetService has at most the
+	// 1,000 worst slots, and ListServices and WatchService have none.
 	Slots         []*SlotStatus `protobuf:"bytes,19,rep,name=slots,proto3" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
