@@ -25,7 +25,7 @@ func TestDockerAPIKeepsKeysAndValues(t *testing.T) {
 		if !r.has("output", "docker-api") {
 			return // the release did not serve it
 		}
-		cc, err := rpc.DialUnix(r.serve(r.replayAll()).socket)
+		cc, err := rpc.DialUnix(r.serve(r.replayAsRecorded()).socket)
 		if err != nil {
 			r.Fatal(err)
 		}

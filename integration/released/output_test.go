@@ -8,8 +8,11 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // TestOutputKeepsKeysAndValues runs the commands of output/commands.tsv on the stored swarm. All keys must
@@ -17,7 +20,7 @@ import (
 // state/varies.tsv.
 func TestOutputKeepsKeysAndValues(t *testing.T) {
 	eachRelease(t, func(r release) {
-		m := r.replayAll()
+		m := r.replayAsRecorded()
 		s := r.serve(m)
 		s.useContext(r)
 		varies := r.varying()
@@ -50,6 +53,19 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 			}
 		}
 	})
+}
+
+// replayAsRecorded is replayAll with the nodes as they were when the release printed its output. The log continues until the hosts were
+// stopped, and so can end with silent nodes, whose tasks do not count as running.
+func (r release) replayAsRecorded() *manager {
+	m := r.replayAll()
+	for n := range m.store.Snapshot().Nodes() {
+		if status := proto.CloneOf(n.GetStatus()); status.GetState() == modelv1.NodeState_NODE_STATE_UNKNOWN {
+			status.State, status.LostSince = modelv1.NodeState_NODE_STATE_READY, 0
+			r.must(m.log.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: n.GetId(), Status: status}}}))
+		}
+	}
+	return m
 }
 
 // corrected returns a file of the released output, with the right results from testdata/corrected-results.tsv.

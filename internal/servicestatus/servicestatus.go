@@ -108,7 +108,7 @@ type Member struct {
 // A Status is the status of a service, with counts that the API does not serve.
 type Status struct {
 	*controlv1.ServiceStatus
-	// Absent is the number of slots that are left out and have no running task.
+	// Absent is the number of slots that are left out and have no running task, and of silent nodes without a task.
 	Absent uint64
 	// Missing is the number of tasks that should run and do not, apart from those of nodes that are out of service.
 	Missing uint64

@@ -271,7 +271,7 @@ func (j *judge) count(s *slotState) (failed *slot.Task) {
 	j.Status.Completed += oneIf(s.phase == SlotCompleted)
 	j.Status.LeftOut += oneIf(isLeftOut)
 	j.LeftOutOutdated += oneIf(isLeftOut && s.outdated && holds(s.task))
-	j.Absent += oneIf(isLeftOut && !s.running)
+	j.Absent += oneIf(isLeftOut && !s.running || s.isExcused && !holds(s.task))
 	j.excused += oneIf(s.isExcused && !s.running && s.phase != SlotCompleted)
 	if s.isReady() {
 		j.ReadySince = max(j.ReadySince, cmp.Or(s.task.RanAt, s.task.ObservedAt), s.task.Readiness.GetAt())
