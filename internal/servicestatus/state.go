@@ -63,7 +63,7 @@ func (j *judge) conclude() {
 		needed := j.Desired - min(j.Desired, j.Status.Completed)
 		j.Missing = needed - min(needed, j.Running+j.excused)
 		j.blameService()
-		j.Status.Down = needed > 0 && j.serving == 0 || j.Reason == NoNode
+		j.Status.Down = needed > 0 && j.serving == 0 || j.hasNoNode()
 		if j.Reason == ProgramEnded {
 			j.Status.Down, j.Missing = true, j.Desired
 		}
@@ -82,14 +82,16 @@ func (j *judge) blameService() {
 	if j.hasCompleted() && j.isMeantToServe() {
 		j.blame(ProgramEnded, func() string { return "all tasks have completed, but the service has a port or a health check" })
 	}
-	if refusal := j.Service.GetRefusal(); refusal != "" {
+	if refusal := j.Service.GetRefusal(); refusal != "" && j.Desired > 0 {
 		j.blame(TaskWaits, func() string { return refusal })
 	}
-	if j.spec.GetGlobal() != nil && j.Desired == 0 {
+	if j.hasNoNode() {
 		j.blame(NoNode, func() string { return "each node is drained or does not satisfy the constraints" })
 	}
 	j.blameLeftOut()
 }
+
+func (j *judge) hasNoNode() bool { return j.spec.GetGlobal() != nil && j.Desired == 0 }
 
 func (j *judge) blameLeftOut() {
 	if j.Status.LeftOut > 0 {
