@@ -47,11 +47,11 @@ func AndThen(ctx context.Context, err error, next func() error) error {
 	case ctx.Err() != nil, !errors.As(err, new(*iostreams.Error)), iostreams.Code(err) == iostreams.ExitUnreachable:
 		return err
 	}
-	return join(err, next())
+	return Join(err, next())
 }
 
-// join is errors.Join, except that a failure decides the exit code. ExitPartial would say that the rest is done.
-func join(errs ...error) error {
+// Join is errors.Join, except that a failure decides the exit code. ExitPartial would say that the rest is done.
+func Join(errs ...error) error {
 	errs = flatten(errs)
 	if slices.ContainsFunc(errs, func(err error) bool { return iostreams.Code(err) != iostreams.ExitPartial }) {
 		for i, err := range errs {
@@ -150,5 +150,5 @@ func (g *Group) Finish(ctx context.Context, show string) error {
 			g.api.Streams().Warn(o.Warning)
 		}
 	}
-	return join(errs...)
+	return Join(errs...)
 }

@@ -63,7 +63,7 @@ func (r *Report) slotLines() (lines []slotLine) {
 // slotLine describes the task of s, or its successor if the goal waits for that. awaited is false for a slot that is no canary.
 func (r *Report) slotLine(s *controlv1.SlotStatus) (line slotLine, awaited bool) {
 	view, next, fault := r.task(s.GetTask()), r.task(s.GetSuccessor()), s.GetCause()
-	isBehind := r.goal.Update && s.GetOutdated()
+	isBehind := r.needsTarget && s.GetOutdated()
 	if next != nil && (isBehind && next.GetTask().GetRevision() == r.service.GetTarget() || !s.GetReady() && !isBehind) {
 		view, fault = next, successorFault(next)
 	} else if r.onlyCanaries && isBehind {
@@ -93,7 +93,7 @@ func (r *Report) isDone(s *controlv1.SlotStatus) bool {
 	if r.isJob() {
 		return s.GetPhase() == servicestatus.SlotCompleted
 	}
-	return s.GetReady() && (!r.goal.Update || !s.GetOutdated())
+	return s.GetReady() && (!r.needsTarget || !s.GetOutdated())
 }
 
 // successorFault returns the error or the reason that a successor reports, or "".
@@ -286,7 +286,7 @@ func (r *Report) missing(pulls bool) string {
 
 // counts returns the beginning of the result of missing.
 func (r *Report) counts() string {
-	running := min(r.status.GetRunning()+r.status.GetCompleted(), r.Total)
+	running := min(r.status.GetRunning(), r.Total)
 	text := fmt.Sprintf("%d of %d tasks run%s", running, r.Total, r.surplusText())
 	switch {
 	case r.isJob():

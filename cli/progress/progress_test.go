@@ -139,7 +139,7 @@ func TestReport(t *testing.T) {
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: no such image"}},
 		{name: "a task on a lost node does not count", m: completeMessage(service(1, 1, 1, none), lost),
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: its node is lost"}},
-		{name: "replaced tasks do not count", m: completeMessage(service(1, 1, 1, none), task(1, 1, end, taskstate.Failed, "x"), task(1, 2, run, run, "")), done: true,
+		{name: "replaced tasks do not count", m: completeMessage(service(1, 2, 2, none), task(1, 1, end, taskstate.Failed, "x"), task(1, 2, run, run, "")), done: true,
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
 		{name: "surplus tasks prevent convergence", m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, ""), task(2, 1, run, run, "")),
 			frame: []string{"overall progress: 1 out of 1 tasks, 1 more to stop", "1/1: running   "}},

@@ -19,9 +19,10 @@ import (
 
 // A Goal is the state to wait for.
 type Goal struct {
-	// Update requires that the update has finished and that all tasks have the target
-	// revision. Otherwise any revision counts.
+	// Update requires that the update has finished. Otherwise any revision counts while an update is in progress or paused.
 	Update bool
+	// Scale reports that only the number of tasks counts, and never their revision.
+	Scale bool
 	// Rollback reports that the user requested a rollback, so that its completion is a
 	// success.
 	Rollback bool
@@ -57,8 +58,8 @@ type Report struct {
 	state   *controlv1.WatchServiceStatusResponse
 	service *modelv1.Service
 	status  *controlv1.ServiceStatus
-	// onlyCanaries reports that the counts leave out the other slots.
-	onlyCanaries bool
+	// needsTarget reports that only tasks of the target revision count, and onlyCanaries that the counts leave out the other slots.
+	needsTarget, onlyCanaries bool
 }
 
 // A DownError is the fault of an update or rollback that has left its service without an available task.
@@ -139,7 +140,8 @@ func (r *Report) compareRun() {
 // compareTasks judges a service that is no job.
 func (r *Report) compareTasks() {
 	s, update := r.status, rollout.Of(r.service)
-	if r.Done, r.Total = s.GetReady(), s.GetDesired(); r.goal.Update {
+	r.needsTarget = r.goal.Update || !r.goal.Scale && !update.InProgress && !update.Paused
+	if r.Done, r.Total = s.GetReady(), s.GetDesired(); r.needsTarget {
 		r.Done = s.GetUpdated()
 	}
 	if r.onlyCanaries = r.goal.Update && update.InProgress && update.Canaries > 0; r.onlyCanaries {
@@ -265,17 +267,21 @@ func (r *Report) result() error {
 		}
 		return iostreams.WithHint(fmt.Errorf("none of its tasks runs: %s", cause), "ctl explain "+service)
 	case r.leftOut() > 0:
-		return LeftOutError(r.state.GetService())
+		return leftOutError(r.state.GetService())
 	case r.goal.LimitFaults != "":
 		return partialError(r.name(), "is updated, but "+phrase.LimitDoesNotWork.With(r.goal.LimitFaults))
 	}
 	return nil
 }
 
-// LeftOutError returns the error for a service that has left slots out. It has the exit code [iostreams.ExitPartial].
-func LeftOutError(v *controlv1.ServiceView) error {
-	s := v.GetStatus()
-	return partialError(v.GetService().GetSpec().GetName(),
+// leftOutError returns the error for a service that has left slots out. It has the exit code [iostreams.ExitPartial].
+func leftOutError(v *controlv1.ServiceView) error {
+	s, service := v.GetStatus(), v.GetService().GetSpec().GetName()
+	if servicemode.IsJob(v.GetService().GetSpec()) {
+		err := fmt.Errorf("the last run of job %s lacks %d of %d tasks: %s", service, s.GetLeftOut(), s.GetDesired(), servicestatus.DescribeLeftOut(s))
+		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: `"ctl service update --force ` + service + `" starts another run`, Err: err}
+	}
+	return partialError(service,
 		fmt.Sprintf("lacks %d of %d tasks in its present version: %s", s.GetLeftOut(), s.GetDesired(), servicestatus.DescribeLeftOut(s)))
 }
 

@@ -76,6 +76,7 @@ func TestAnUpdateThatHasLeftANodeOutEndsTheWaitAndNamesIt(t *testing.T) {
 	t.Parallel()
 	of := service(0, 2, 2, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
 	of.Service.Spec.Mode, of.Desired = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, 2
+	of.Service.Refusal = "dev02 gets no new task: it has no room"
 	updated, old := task(0, 2, taskstate.Running, taskstate.Running, ""), task(0, 1, taskstate.Running, taskstate.Running, "")
 	updated.NodeName, old.NodeName, old.Task.Node = "dev01", "dev02", id.ID{2}.Bytes()
 	r := reportOf(progress.Goal{Update: true}, of, updated, old)

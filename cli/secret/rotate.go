@@ -17,6 +17,8 @@ import (
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -106,15 +108,15 @@ func (n noun) reportVersion(ctx context.Context, c *cli.Context, api *conn.Conn,
 		return err
 	}
 	if !isNext {
-		return checkLeftOut(ctx, api, v.users)
+		return awaitStragglers(ctx, c, api, v.users)
 	}
 	r := rotation{noun: n, api: api, ref: c.Args().First(), next: version}
 	return r.follow(ctx, c, v.users)
 }
 
-// checkLeftOut returns an error for each user of a file that a node still runs in an earlier version. So a command that is repeated
-// after it has left a node out does not report success.
-func checkLeftOut(ctx context.Context, api *conn.Conn, users []*controlv1.FileUser) error {
+// awaitStragglers waits for the users of a file that lack their present version in some slot, although their update has ended. So a
+// command that is repeated after it has left a node out does not report success.
+func awaitStragglers(ctx context.Context, c *cli.Context, api *conn.Conn, users []*controlv1.FileUser) error {
 	if len(users) == 0 {
 		return nil
 	}
@@ -123,13 +125,17 @@ func checkLeftOut(ctx context.Context, api *conn.Conn, users []*controlv1.FileUs
 		filter.Ids = append(filter.Ids, formatter.ID(u.GetService()))
 	}
 	services, err := conn.ListServicesWithStatus(ctx, api, filter)
-	errs := []error{err}
 	for _, v := range services {
-		if v.GetStatus().GetLeftOutOutdated() > 0 {
-			errs = append(errs, progress.LeftOutError(v))
+		svc, status := v.GetService(), v.GetStatus()
+		update := rollout.Of(svc)
+		isBehind := status.GetUpdated() < status.GetReady() && !update.InProgress && !update.Paused
+		if !servicemode.IsJob(svc.GetSpec()) && (status.GetLeftOut() > 0 || isBehind) {
+			err = converge.AndThen(ctx, err, func() error {
+				return converge.Wait(ctx, c, api, formatter.ID(svc.GetId()), svc.GetSpec().GetName(), progress.Goal{})
+			})
 		}
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // secretHasData lets the leader compare the data in an update that keeps the labels, because no user can read a secret.
@@ -184,8 +190,8 @@ func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv
 	for _, u := range users {
 		r.services = append(r.services, formatter.ID(u.GetService()))
 	}
-	var leftOut []error
-	for _, u := range users {
+	var faults error
+	for i, u := range users {
 		updating, err := r.waitForUpdate(ctx, u)
 		if err != nil {
 			return err
@@ -196,20 +202,33 @@ func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv
 		if len(users) > 1 && !c.Bool("quiet") {
 			r.api.Streams().Info("service %s", u.GetName())
 		}
-		// If the service fails, the rotation ends with the reason.
 		err = converge.Wait(ctx, c, r.api, formatter.ID(u.GetService()), u.GetName(), progress.Goal{Update: true, NoRun: true})
 		if ctx.Err() != nil {
 			return err
 		}
-		if iostreams.Code(err) == iostreams.ExitPartial {
-			leftOut = append(leftOut, err)
+		faults = converge.Join(faults, err)
+		if err != nil && r.awaitsNode(ctx, u) {
+			r.api.Streams().Info("the rotation of %s %s continues when service %s can finish its update", r.name, r.ref, u.GetName())
+			if left := len(users) - i - 1; left > 0 {
+				return converge.Join(faults, fmt.Errorf("the rotation has not reached %s", formatter.Count(uint64(left), "other service")))
+			}
+			return faults
 		}
 	}
 	r.api.Waiting("the rotation of %s %s to end", r.name, r.ref)
-	if err := r.poll(ctx, func(view) bool { return false }); err != nil {
+	if err := r.poll(ctx, func(view) bool { return false }); err != nil { // it has the fault of the service that has ended the rotation
 		return err
 	}
-	return errors.Join(leftOut...)
+	return faults
+}
+
+// awaitsNode reports whether the update of a user cannot end, because it has left slots out.
+func (r *rotation) awaitsNode(ctx context.Context, u *controlv1.FileUser) bool {
+	services, _ := conn.ListServicesWithStatus(ctx, r.api, &controlv1.Filter{Ids: []string{formatter.ID(u.GetService())}}) // the next call reports an error
+	return slices.ContainsFunc(services, func(v *controlv1.ServiceView) bool {
+		update := rollout.Of(v.GetService())
+		return update.InProgress && update.Kind == rollout.Update && v.GetStatus().GetLeftOut() > 0
+	})
 }
 
 // waitForUpdate waits until a service has the next version in its template. It returns false if the

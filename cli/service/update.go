@@ -175,6 +175,8 @@ func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progr
 		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
 	case r.InProgress && !scales:
 		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
+	default:
+		goal.Scale = scales
 	}
 	return goal
 }

@@ -59,12 +59,14 @@ func isReady(snap *store.Snapshot, node id.ID) bool {
 //	sick       it fails its health check after a second, and keeps running
 //	complete   it exits with 0 after a second
 //	crash      it exits with 1 after a second
-//	crash-on-3 it crashes on dev03
 //
-// Each other program runs until it is stopped.
+// With "-on-3", a program does that only on dev03, and with "-later" only after an update. Each other program runs until it is stopped.
 func nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
 	container := snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer()
-	does := func(word string) bool { return slices.Contains(container.GetArgs(), word) }
+	has := func(word string) bool { return slices.Contains(container.GetArgs(), word) }
+	does := func(word string) bool {
+		return has(word) || has(word+"-on-3") && t.Node[15] == 3 || has(word+"-later") && t.Revision > 1
+	}
 	switch {
 	case t.Desired > taskstate.Running:
 		return &modelv1.TaskStatus{State: taskstate.Shutdown}
@@ -85,7 +87,7 @@ func nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
 		return &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true, Reason: "unhealthy: lags"}}
 	case does("complete"):
 		return &modelv1.TaskStatus{State: taskstate.Complete, ExitCode: new(int32(0))}
-	case does("crash"), does("crash-on-3") && t.Node[15] == 3:
+	case does("crash"):
 		return &modelv1.TaskStatus{State: taskstate.Failed, Error: phrase.NonZeroExit(1), ExitCode: new(int32(1))}
 	}
 	return nil

@@ -38,11 +38,12 @@ type situation struct {
 }
 
 const (
-	allRun = "All services are running."
-	global = "--mode global"
-	job    = "--mode replicated-job --restart-condition none"
-	probe  = "--publish 8080:80 --health-tcp 80"
-	update = "service update --timeout 1m "
+	allRun     = "All services are running."
+	global     = "--mode global"
+	job        = "--mode replicated-job --restart-condition none"
+	probe      = "--publish 8080:80 --health-tcp 80"
+	ownVolumes = " --mount source=db-{{.Task.Slot}},target=/data"
+	update     = "service update --timeout 1m "
 )
 
 func create(flags, program string) string {
@@ -125,6 +126,13 @@ var situations = []situation{
 		state: servicestatus.Degraded, replicas: "2/3", headline: allRun + "\ns_app leaves out a node."},
 	{name: "a new global service beside a node that is down", before: powerOff, flags: global, keys: "deploy: {mode: global}", code: 4, says: "lacks 1 of 3 tasks",
 		state: servicestatus.Degraded, replicas: "2/3", headline: "dev02"},
+	{name: "global tasks complete beside a paused node", before: pause, flags: global + " --restart-condition none", keys: `restart: "no", deploy: {mode: global}`,
+		program: "complete", code: 4, says: "lacks 1 of 3 tasks", state: servicestatus.Degraded, replicas: "0/3", headline: allRun + "\ns_app leaves out a node."},
+	{name: "the image is missing beside a paused node", before: pause, flags: global, keys: "deploy: {mode: global}", program: "missing", code: 1, says: "no such image",
+		state: servicestatus.Down, replicas: "0/3", missing: 2, down: true, headline: "s_app fails on"},
+	{name: "one of three replicas with a port completes", flags: "--replicas 3 --restart-condition on-failure --publish 8080:80", program: "complete-on-3",
+		keys: `restart: on-failure, ports: ["8080:80"], deploy: {replicas: 3}`, code: 1, says: "1 of 3 tasks have completed",
+		state: servicestatus.Failed, replicas: "2/3", missing: 1, headline: "s_app has ended"},
 
 	{name: "a job completes", flags: job, keys: "deploy: {mode: replicated-job}", program: "complete",
 		state: servicestatus.Completed, replicas: "0/1 (1/1 completed)", headline: allRun},
@@ -160,10 +168,20 @@ var situations = []situation{
 		code: 4, says: "dev02 is paused", state: servicestatus.Degraded, replicas: "1/1", headline: allRun + "\ns_app leaves out a node."},
 	{name: "an update of replicas beside a node that is down", before: with("--replicas 3", powerOff), command: update + "--env-add V=2 s_app",
 		state: servicestatus.Converged, replicas: "3/3", headline: "dev02"},
-	{name: "the data of one replica is on a node that is down", before: with("--replicas 3 --mount source=db-{{.Task.Slot}},target=/data", powerOff),
+	{name: "the data of one replica is on a node that is down", before: with("--replicas 3"+ownVolumes, powerOff),
 		command: update + "--env-add V=2 s_app", code: 4, says: "on dev02, which is down", state: servicestatus.Degraded, replicas: "2/3", missing: 1, headline: "dev02"},
 	{name: "the data of the only replica is on a node that is down", before: with("--constraint node.hostname==dev02 --mount source=db,target=/data", powerOff),
 		command: update + "--env-add V=2 s_app", code: 1, says: "none of its tasks runs", state: servicestatus.Down, replicas: "0/1", missing: 1, down: true, headline: "dev02"},
+	{name: "an update beside a lost replica ends on loopback", before: with("--replicas 3 "+probe+ownVolumes, powerOff), command: update + "--args loopback s_app", code: 1,
+		says: "answers only on loopback", state: servicestatus.Failed, replicas: "2/3", missing: 1, headline: "dev02"},
+	{name: "an update tolerates a failed successor", before: with("--replicas 3 --update-max-failure-ratio 0.5 --restart-condition none" + ownVolumes),
+		command: update + "--args missing-on-3 s_app", code: 1, timesOut: true, state: servicestatus.Degraded, replicas: "3/3", headline: "s_app has a task of an earlier version."},
+	{name: "the successor of the last task completes", command: update + "--args complete s_app", code: 1,
+		before: func(s *swarm) {
+			s.ctl("network create front")
+			with("--replicas 2 --restart-condition on-failure --network front")(s)
+		},
+		timesOut: true, says: "1 of 2 tasks run", state: servicestatus.Degraded, replicas: "1/2", headline: "s_app has a task of an earlier version."},
 	{name: "a node is silent", before: with("--replicas 3", func(s *swarm) { s.silence(2) }), command: "service scale --timeout 1m s_app=3", code: 1, timesOut: true,
 		says: "its node is lost", state: servicestatus.Degraded, replicas: "2/3", missing: 1, headline: "dev02"},
 }
@@ -251,18 +269,6 @@ func TestANodeThatIsLeftOutIsNamedUntilItHasTheVersion(t *testing.T) {
 		}
 		s.ctl("node update --availability active dev02")
 		s.ctl(deploy("2"))
-	})
-}
-
-func TestARotationNamesANodeThatKeepsTheOldSecret(t *testing.T) {
-	t.Parallel()
-	inSwarm(t, current, func(s *swarm) {
-		s.ctl("secret create pw - <leaked")
-		with(global+" --secret pw", pause)(s)
-		s.want("secret rotate pw <fresh", 4, "dev02 is paused")
-		s.want("secret rotate --if-changed pw <fresh", 4, "dev02 is paused")
-		drain(s)
-		s.ctl("secret rotate --if-changed pw <fresh")
 	})
 }
 

@@ -95,3 +95,36 @@ func TestAnUpdateToABrokenVersionKeepsTheLastTask(t *testing.T) {
 		})
 	}
 }
+
+func TestARepeatedCommandDoesNotAcceptAnEarlierVersion(t *testing.T) {
+	onBothManagers(t, func(s *swarm) {
+		deploy := func(program string) string {
+			return s.deploy("app: {image: alpine, command: [" + program + "], deploy: {mode: global}}")
+		}
+		s.ctl(deploy("serve"))
+		s.ctl("node update --availability pause dev03")
+		s.want(deploy("hang-on-3"), 4)
+		s.ctl("node update --availability active dev03")
+		s.want(deploy("hang-on-3"), 1, "gave up")
+	})
+}
+
+func TestAnUpdateWaitsForASilentNodeThatReturns(t *testing.T) {
+	onBothManagers(t, func(s *swarm) {
+		with(global)(s)
+		s.silence(3)
+		time.AfterFunc(14*time.Second, func() { s.powerOn(3) })
+		s.ctl(update + "--env-add V=2 s_app")
+	})
+}
+
+func TestADrainKeepsTheOnlyHealthyTaskBesideACrashLoop(t *testing.T) {
+	t.Parallel()
+	inSwarm(t, current, func(s *swarm) {
+		s.want(create("--replicas 2 --constraint node.hostname!=dev01"+ownVolumes, "crash-on-3"), 1)
+		s.want("node update --timeout 30s --availability drain dev02", 1)
+		if got := s.View("s_app").GetStatus(); got.GetDown() {
+			t.Errorf("got %v, want that the healthy task still serves", got)
+		}
+	})
+}

@@ -48,6 +48,7 @@ const (
 	NoNode              = controlv1.ServiceStatus_REASON_NO_NODE
 	LeftOut             = controlv1.ServiceStatus_REASON_LEFT_OUT
 	NodeLost            = controlv1.ServiceStatus_REASON_NODE_LOST
+	NotUpdated          = controlv1.ServiceStatus_REASON_NOT_UPDATED
 )
 
 // The phases of a slot, the worst first.

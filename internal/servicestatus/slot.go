@@ -16,10 +16,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxLoopRun is the time after which a task serves, although its slot is in a crash loop. It is below the minute for which the alert
-// SkepServiceDown waits, so that a task that has recovered does not raise the alert.
-const maxLoopRun = int64(30 * time.Second)
-
 // Patience is for how long the tasks of a silent node still count as running. The agents of healthy nodes lose their sessions when
 // their manager fails.
 const Patience = 4 * time.Second
@@ -137,10 +133,7 @@ func (j *judge) readObserved(s *slotState) {
 	t := s.task
 	s.running = t.Available()
 	s.serves = s.running
-	var before *slot.Task
-	if n := len(s.tasks); n > 1 && t == &s.tasks[n-1] {
-		before = &s.tasks[n-2]
-	}
+	before := slot.Before(s.tasks, t)
 	if !s.running {
 		s.cause = j.obstacleOf(t)
 	}
@@ -150,7 +143,7 @@ func (j *judge) readObserved(s *slotState) {
 		s.cause = cmp.Or(s.leftOut, s.cause)
 	case t.InCrashLoop(before, j.Now):
 		s.phase, s.culprit, s.cause = SlotFailing, before, j.errorOf(before)
-		s.serves = s.running && j.Now-cmp.Or(t.RanAt, t.ObservedAt) >= maxLoopRun
+		s.serves = s.running && j.Now >= t.ServesFrom(before)
 	case !s.running:
 		s.phase = SlotStarting
 	case s.outdated:
@@ -169,6 +162,11 @@ func (j *judge) obstacleOf(t *slot.Task) string {
 		return task.GetReason()
 	}
 	return ""
+}
+
+// isBehind reports whether s has an earlier revision although no rollout is at work or paused.
+func (j *judge) isBehind(s *slotState) bool {
+	return s.outdated && !j.isUpdating() && !j.rollout.Paused
 }
 
 // readMember decides whether the node of s is left out.
@@ -190,7 +188,7 @@ func (j *judge) readMember(s *slotState, m Member) {
 	case refusal != "":
 	case j.isJob:
 		return
-	case s.outdated && !j.isUpdating() && !j.rollout.Paused:
+	case j.isBehind(s) && (j.Service.GetRefusal() != "" || s.successor != nil):
 		refusal = "keeps an earlier version"
 	case j.Service.GetRefusal() != "" && (s.task == nil || s.phase == SlotStarting && s.task.Ended()):
 		refusal = "gets no new task"
@@ -270,7 +268,6 @@ func (j *judge) count(s *slotState) (failed *slot.Task) {
 	j.Updated += oneIf(isUpdated)
 	j.Status.Completed += oneIf(s.phase == SlotCompleted)
 	j.Status.LeftOut += oneIf(isLeftOut)
-	j.LeftOutOutdated += oneIf(isLeftOut && s.outdated && holds(s.task))
 	j.Absent += oneIf(isLeftOut && !s.running || s.isExcused && !holds(s.task))
 	j.excused += oneIf(s.isExcused && !s.running && s.phase != SlotCompleted)
 	if s.isReady() {

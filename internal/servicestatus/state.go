@@ -49,6 +49,8 @@ func (j *judge) blameSlot(s *slotState, failed *slot.Task) {
 		j.blame(TaskWaits, say("the successor of task %s waits: %s", j.obstacleOf(s.successor)))
 	case s.phase == SlotLost && s.leftOut == "":
 		j.blame(NodeLost, say("task %s: %s", s.cause))
+	case j.isBehind(s) && s.leftOut == "" && s.successor != nil && s.successor.Ended():
+		j.blame(NotUpdated, say("task %s keeps an earlier version, because its successor has not taken over: %s", j.errorOf(s.successor)))
 	}
 }
 
@@ -60,13 +62,15 @@ func (j *judge) conclude() {
 	case j.isJob:
 		j.State = j.jobState()
 	default:
-		needed := j.Desired - min(j.Desired, j.Status.Completed)
-		j.Missing = needed - min(needed, j.Running+j.excused)
 		j.blameService()
-		j.Status.Down = needed > 0 && j.serving == 0 || j.hasNoNode()
+		done := j.Status.Completed
 		if j.Reason == ProgramEnded {
-			j.Status.Down, j.Missing = true, j.Desired
+			done = 0
 		}
+		needed := j.Desired - min(j.Desired, done)
+		j.Missing = needed - min(needed, j.Running+j.excused)
+		hasCompleted := done > 0 && needed <= j.Status.LeftOut // wherever it could
+		j.Status.Down = needed > 0 && j.serving == 0 && !hasCompleted || j.hasNoNode()
 		j.State = j.serviceState()
 	}
 }
@@ -76,11 +80,13 @@ func (j *judge) blameService() {
 	if j.rollout.Paused {
 		j.blame(UpdatePaused, j.describePause)
 	}
-	if j.withoutImage > 0 && j.withoutImage >= j.Desired && j.Ready == 0 {
+	if j.withoutImage > 0 && j.withoutImage+j.Status.LeftOut >= j.Desired && j.Ready == 0 {
 		j.blame(MissingImage, func() string { return j.imageError })
 	}
-	if j.hasCompleted() && j.isMeantToServe() {
-		j.blame(ProgramEnded, func() string { return "all tasks have completed, but the service has a port or a health check" })
+	if (j.hasCompleted() || j.Status.Completed > 0 && !j.isUpdating()) && j.isMeantToServe() {
+		j.blame(ProgramEnded, func() string {
+			return fmt.Sprintf("%d of %d tasks have completed, but the service has a port or a health check", j.Status.Completed, j.Desired)
+		})
 	}
 	if refusal := j.Service.GetRefusal(); refusal != "" && j.Desired > 0 {
 		j.blame(TaskWaits, func() string { return refusal })
@@ -128,7 +134,7 @@ func (j *judge) serviceState() controlv1.ServiceStatus_State {
 	switch reason := j.Reason; {
 	case reason == UpdatePaused, reason == NoRestart, reason == RegistryUnreachable, reason == ProgramEnded:
 		return Failed
-	case j.failsOnLoopback && reason == OnlyLoopback && !isChanging:
+	case j.failsOnLoopback && reason == OnlyLoopback && (!isChanging || j.Status.LeftOut > 0):
 		return Failed
 	case reason != 0 && j.Status.Down:
 		return Down

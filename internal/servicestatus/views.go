@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -36,6 +37,8 @@ func FromViews(view *controlv1.ServiceView, tasks []*controlv1.TaskView, node fu
 			m := Member{ID: t.Node, IsPaused: availability == modelv1.Availability_AVAILABILITY_PAUSE}
 			if m.IsPaused {
 				m.Refusal = "is paused"
+			} else if n != nil && nodefault.Restricting(n, nodefault.NoNewTasks) != nil {
+				m.Refusal = "has a fault"
 			}
 			members[t.Node], in.Members = true, append(in.Members, m)
 		}

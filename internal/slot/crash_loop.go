@@ -5,10 +5,34 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // minRecovery is the least time for which a task must run to end a crash loop.
 const minRecovery = int64(10 * time.Second)
+
+// maxLoopRun is the time after which a task serves, although its slot is in a crash loop. It is below the minute for which the alert
+// SkepServiceDown waits, so that a task that has recovered does not raise the alert.
+const maxLoopRun = int64(30 * time.Second)
+
+// ServesFrom returns the log time until which the running task t is only between two crashes, or 0 if it is in no crash loop. before
+// is the task that t has replaced, or nil.
+func (t *Task) ServesFrom(before *Task) int64 {
+	if !t.Restarts(before) || !before.EndsRepeatedly() {
+		return 0
+	}
+	return cmp.Or(t.RanAt, t.ObservedAt) + min(maxLoopRun, max(minRecovery, 2*before.runTime()))
+}
+
+// Before returns the task that the incumbent t has replaced, or nil. tasks are those of its slot, oldest first.
+func Before(tasks []Task, t *Task) (before *Task) {
+	for i := 0; i < len(tasks) && t != &tasks[i]; i++ {
+		if tasks[i].Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT {
+			before = &tasks[i]
+		}
+	}
+	return before
+}
 
 // Restarts reports whether t has replaced before because that task ended by itself, and not because of an update or a new run.
 func (t *Task) Restarts(before *Task) bool {

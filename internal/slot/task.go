@@ -55,6 +55,8 @@ type Task struct {
 	Unresponsive, Stuck, ProgramEnded bool
 	// Stranded is true if the task should leave its node, because the other nodes cannot reach it there. The node still controls it.
 	Stranded bool
+	// BetweenCrashes is true if the task runs, but only as the latest attempt of a crash loop.
+	BetweenCrashes bool
 	// WritesData is true if a second task beside this one could damage data. It is set only on a node with a fault.
 	WritesData bool
 

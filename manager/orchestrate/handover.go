@@ -113,7 +113,7 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 		}
 	case !p.observes(old):
 		return
-	case old.Withdrawn(): // its stop interrupts nothing
+	case old.Withdrawn(), old.BetweenCrashes: // its stop interrupts nothing
 	case !p.mayInterrupt(s), !p.confirmStop(s):
 		return
 	default:

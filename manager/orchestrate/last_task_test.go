@@ -225,3 +225,28 @@ func (h *history) checkLastTask(r Result, before map[uint64]bool) {
 		h.t.Fatalf("the stop of %+v leaves %d available tasks, of which %d have a heartbeat: %s", stopped, len(after), len(heard), show(r))
 	}
 }
+
+func TestATaskBetweenTwoCrashesIsNotAvailable(t *testing.T) {
+	t.Parallel()
+	// Slot 2 has crashed twice. Its present task has run for some seconds.
+	ago := func(s int64) int64 { return newTask(9, 1, ranAgo(s)).RanAt }
+	looping := func(runsFor int64, more ...Task) []Task {
+		crashed := func(t *Task) {
+			t.Desired, t.Observed, t.ObservedAt, t.DesiredAt = taskstate.Shutdown, taskstate.Failed, ago(20), ago(15)
+			t.Memory = &modelv1.SlotMemory{Failures: []*modelv1.TaskFailures{{Node: t.Node.Bytes(), Count: 1, At: ago(30)}}}
+			t.RanAt = ago(21)
+		}
+		return append([]Task{newTask(1, 1), newTask(2, 2, crashed), newTask(3, 2, ranAgo(runsFor))}, more...)
+	}
+	for _, tt := range []handoverCase{
+		{name: "the healthy task stays", tasks: looping(1, newTask(4, 1, heldSuccessor)), want: "2: hold r2"},
+		{name: "until the other one has recovered", tasks: looping(10, newTask(4, 1, heldSuccessor)), want: "1: stop 1"},
+		{name: "the slot that crashes has the first turn", svc: svc(2, updating(), mayStopLast), tasks: looping(1), want: "2: hold r2"},
+		{name: "a minimum does not protect it", svc: svc(3, updating(), minAvailable(2)), tasks: looping(1, newTask(5, 3, revision(2), nowhere)), want: "2: hold r2"},
+		{name: "and it stops without an interruption", svc: svc(3, updating(), minAvailable(2)), want: "2: stop 3",
+			tasks: looping(1, newTask(4, 2, heldSuccessor), newTask(5, 3, updated, justReleased))},
+	} {
+		tt.svc, tt.with = cmp.Or(tt.svc, svc(2, updating())), stateful
+		checkHandover(t, tt)
+	}
+}

@@ -18,9 +18,9 @@ import (
 // minimum returns the number of available tasks that planned work must leave, or 0.
 func (p *planner) minimum() uint64 { return p.Service.GetSpec().GetMinAvailable() }
 
-// counts reports whether t, which may be nil, counts towards the minimum. A task that is about to be lost does not.
+// counts reports whether t, which may be nil, counts towards the minimum. A task that is about to be lost or to crash again does not.
 func (p *planner) counts(t *Task) bool {
-	return p.serves(t) && !t.Stranded && !p.Nodes[t.Node].ShutsDown
+	return p.serves(t) && !t.Stranded && !t.BetweenCrashes && !p.Nodes[t.Node].ShutsDown
 }
 
 // mayServe reports whether the stop of t could cost its service an available task. Unlike serves, it is also true on a node that is
@@ -47,6 +47,9 @@ func (p *planner) available() uint64 { return max(p.serving, p.uncounted) - p.un
 // maySpare reports whether the service can do without the serving incumbent t until its successor runs. A drain that overrides the
 // minimum still waits for the slots that planned work has interrupted.
 func (p *planner) maySpare(t *Task) bool {
+	if t.BetweenCrashes {
+		return true
+	}
 	isOnlyOne := p.serving == 1 || p.available() == 1 && p.counts(t)
 	if isOnlyOne && p.keepsLast(t) {
 		return false

@@ -75,6 +75,9 @@ func (p *planner) group() {
 // readSlot classifies the tasks of s, and finds those that have a part in it.
 func (p *planner) readSlot(s *plannedSlot) {
 	s.Slot = p.reader.Read(s.tasks)
+	if t := s.Incumbent; t.Available() {
+		t.BetweenCrashes = !p.reached(t.ServesFrom(slot.Before(s.tasks, t)))
+	}
 	p.evacuate(s)
 	p.replaceKept(s)
 	for i := range s.tasks {

@@ -164,7 +164,7 @@ func (s *plannedSlot) turnOrder() int {
 		return 2
 	case s.Attempt.EndedByItself(): // a continued update begins where it has failed
 		return 0
-	case s.Incumbent.Available():
+	case s.Incumbent.Available() && !s.Incumbent.BetweenCrashes:
 		return 1
 	}
 	return 0 // the handover interrupts nothing

@@ -35,8 +35,10 @@ const (
 	OnlyLoopback
 	// NoNode means that no node satisfies the constraints of a global service, or that all of them are left out.
 	NoNode
-	// ProgramEnded means that all tasks of a service with a port or a health check have completed.
+	// ProgramEnded means that a task of a service with a port or a health check has completed.
 	ProgramEnded
+	// NotUpdated means that a replica keeps an earlier version after the end of its update.
+	NotUpdated
 	// MisplacedData means that a task has filled a VOLUME of its image while its named volume is empty.
 	MisplacedData
 )
@@ -194,6 +196,7 @@ var troubles = map[controlv1.ServiceStatus_Reason]Trouble{
 	servicestatus.RunFailed: RunFailed, servicestatus.UpdatePaused: UpdatePaused, servicestatus.NoRestart: TaskFails,
 	servicestatus.RegistryUnreachable: TaskFails, servicestatus.MissingImage: TaskFails, servicestatus.ProgramEnded: ProgramEnded,
 	servicestatus.TaskFails: TaskFails, servicestatus.OnlyLoopback: OnlyLoopback, servicestatus.TaskWaits: TaskWaits, servicestatus.NoNode: NoNode,
+	servicestatus.NotUpdated: NotUpdated,
 }
 
 func trouble(s *Service) Trouble {

@@ -30,6 +30,8 @@ func Trouble(s *state.Service) string {
 		return "fails on " + List(slices.Compact(nodes))
 	case state.MisplacedData:
 		return "writes its data outside its volume"
+	case state.NotUpdated:
+		return "has a task of an earlier version"
 	case state.NoNode:
 		return "runs on no node"
 	case state.ProgramEnded:

@@ -115,7 +115,7 @@ const (
 	ServiceStatus_REASON_REGISTRY_UNREACHABLE ServiceStatus_Reason = 4
 	// The last task of each slot was rejected because the image does not exist.
 	ServiceStatus_REASON_MISSING_IMAGE ServiceStatus_Reason = 5
-	// All tasks have completed, although the service has a port or a health check.
+	// A task has completed and is not restarted, although the service has a port or a health check.
 	ServiceStatus_REASON_PROGRAM_ENDED ServiceStatus_Reason = 6
 	// A slot has the phase FAILING.
 	ServiceStatus_REASON_TASK_FAILS ServiceStatus_Reason = 7
@@ -129,6 +129,8 @@ const (
 	ServiceStatus_REASON_LEFT_OUT ServiceStatus_Reason = 11
 	// The managers have lost contact with the node of a slot.
 	ServiceStatus_REASON_NODE_LOST ServiceStatus_Reason = 12
+	// A replica keeps an earlier revision after the end of the update, because its successor has failed.
+	ServiceStatus_REASON_NOT_UPDATED ServiceStatus_Reason = 13
 )
 
 // Enum value maps for ServiceStatus_Reason.
@@ -147,6 +149,7 @@ var (
 		10: "REASON_NO_NODE",
 		11: "REASON_LEFT_OUT",
 		12: "REASON_NODE_LOST",
+		13: "REASON_NOT_UPDATED",
 	}
 	ServiceStatus_Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":          0,
@@ -162,6 +165,7 @@ var (
 		"REASON_NO_NODE":              10,
 		"REASON_LEFT_OUT":             11,
 		"REASON_NODE_LOST":            12,
+		"REASON_NOT_UPDATED":          13,
 	}
 )
 
@@ -292,8 +296,6 @@ type ServiceStatus struct {
 	// Number of slots that are left out, see SlotStatus.left_out, and the causes of the first ten: "dev02 is paused".
 	LeftOut       uint64   `protobuf:"varint,13,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	LeftOutCauses []string `protobuf:"bytes,14,rep,name=left_out_causes,json=leftOutCauses,proto3" json:"left_out_causes,omitempty"`
-	// Number of the slots that are left out and have a task of an earlier revision.
-	LeftOutOutdated uint64 `protobuf:"varint,20,opt,name=left_out_outdated,json=leftOutOutdated,proto3" json:"left_out_outdated,omitempty"`
 	// The service needs tasks and none serves, also while the first one is starting. It is false for a job.
 	Down bool `protobuf:"varint,15,opt,name=down,proto3" json:"down,omitempty"`
 	// Log time since which the ready slots have their present tasks without an interruption.
@@ -435,13 +437,6 @@ func (x *ServiceStatus) GetLeftOutCauses() []string {
 		return x.LeftOutCauses
 	}
 	return nil
-}
-
-func (x *ServiceStatus) GetLeftOutOutdated() uint64 {
-	if x != nil {
-		return x.LeftOutOutdated
-	}
-	return 0
 }
 
 func (x *ServiceStatus) GetDown() bool {
@@ -706,8 +701,7 @@ var File_skep_control_v1_service_status_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\n" +
-	"$skep/control/v1/service_status.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/model.proto\"\x88\n" +
-	"\n" +
+	"$skep/control/v1/service_status.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/model.proto\"\xf4\t\n" +
 	"\rServiceStatus\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.skep.control.v1.ServiceStatus.StateR\x05state\x12=\n" +
 	"\x06reason\x18\x02 \x01(\x0e2%.skep.control.v1.ServiceStatus.ReasonR\x06reason\x12\x14\n" +
@@ -723,8 +717,7 @@ const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\asurplus\x18\v \x01(\x04R\asurplus\x12\x1c\n" +
 	"\twithdrawn\x18\f \x01(\x04R\twithdrawn\x12\x19\n" +
 	"\bleft_out\x18\r \x01(\x04R\aleftOut\x12&\n" +
-	"\x0fleft_out_causes\x18\x0e \x03(\tR\rleftOutCauses\x12*\n" +
-	"\x11left_out_outdated\x18\x14 \x01(\x04R\x0fleftOutOutdated\x12\x12\n" +
+	"\x0fleft_out_causes\x18\x0e \x03(\tR\rleftOutCauses\x12\x12\n" +
 	"\x04down\x18\x0f \x01(\bR\x04down\x12\x1f\n" +
 	"\vready_since\x18\x10 \x01(\x03R\n" +
 	"readySince\x12?\n" +
@@ -743,7 +736,7 @@ const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\fSTATE_FAILED\x10\a\x12\x0e\n" +
 	"\n" +
 	"STATE_IDLE\x10\b\x12\x12\n" +
-	"\x0eSTATE_REMOVING\x10\t\"\xc4\x02\n" +
+	"\x0eSTATE_REMOVING\x10\t\"\xdc\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11REASON_RUN_FAILED\x10\x01\x12\x18\n" +
@@ -758,7 +751,8 @@ const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\x0eREASON_NO_NODE\x10\n" +
 	"\x12\x13\n" +
 	"\x0fREASON_LEFT_OUT\x10\v\x12\x14\n" +
-	"\x10REASON_NODE_LOST\x10\f\"\xab\x04\n" +
+	"\x10REASON_NODE_LOST\x10\f\x12\x16\n" +
+	"\x12REASON_NOT_UPDATED\x10\r\"\xab\x04\n" +
 	"\n" +
 	"SlotStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
