@@ -28,8 +28,8 @@ const (
 // WatchServiceStatus sends the status of each service, and again when it has changed. The stream ends if this manager loses contact
 // with the quorum, so that the caller tries another manager.
 func (s *Server) WatchServiceStatus(msg *controlv1.WatchServiceStatusRequest, stream grpc.ServerStreamingServer[controlv1.WatchServiceStatusResponse]) error {
-	if n := len(msg.GetServices()); n > maxWatchedServices {
-		return rpc.Errorf(errdefs.ErrInvalidArgument, "watch %d services: want at most %d", n, maxWatchedServices)
+	if n := len(msg.GetServices()); n == 0 || n > maxWatchedServices {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "watch %d services: want 1 to %d", n, maxWatchedServices)
 	}
 	var services []id.ID
 	keys := []store.Key{{Kind: store.KindNode}, {Kind: store.KindClusterVolume}}

@@ -64,7 +64,7 @@ func TestAWatchSendsEachStatusOnceAndEndsWithoutTheQuorum(t *testing.T) {
 func TestAWatchRefusesInvalidAndTooManyServices(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	for want, services := range map[string][][]byte{"watch services": {[]byte("web")}, "want at most 10000": make([][]byte, maxWatchedServices+1)} {
+	for want, services := range map[string][][]byte{"watch services": {[]byte("web")}, "watch 0 services": nil, "want 1 to 10000": make([][]byte, maxWatchedServices+1)} {
 		w.WantRefusal(w.WatchServiceStatus(&controlv1.WatchServiceStatusRequest{Services: services}, nil), errdefs.IsInvalidArgument, want, "")
 	}
 }

@@ -6521,7 +6521,7 @@ func (x *WatchServiceRequest) GetPulls() bool {
 
 type WatchServiceStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ids of the services, at most 10,000.
+	// Ids of the services: 1 to 10,000.
 	Services      [][]byte `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
