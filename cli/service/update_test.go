@@ -20,7 +20,7 @@ func TestAChangeWaitsForTheUpdateInProgress(t *testing.T) {
 	}{
 		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 3, progress.Goal{Update: true}},
 		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 3, progress.Goal{Update: true, Rollback: true}},
-		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 5, progress.Goal{}},
+		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 5, progress.Goal{Scale: true}},
 		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 3, progress.Goal{}},
 	} {
 		was := &controlv1.ServiceView{Service: &modelv1.Service{Spec: withReplicas(3), Update: &modelv1.UpdateStatus{State: tt.state}}}
