@@ -197,6 +197,11 @@ func (h *sickHistory) finish() {
 	}
 	h.pass(50 * time.Second)
 	h.wantAllRunning("last")
+	for name := range sickServices {
+		if got := status.NewReader(h.state()).Of(h.state().ServiceByName(name)); got.GetReason() != 0 {
+			h.c.t.Errorf("%s has the status %v, want no fault", name, got)
+		}
+	}
 	h.c.hosts[0].checkBackup("the history")
 }
 
@@ -210,8 +215,8 @@ func (h *sickHistory) wantAllRunning(tag string) {
 		}
 	}
 	for name, want := range sickServices {
-		if status := status.NewReader(s).Of(s.ServiceByName(name)); status.GetRunning() != want || status.GetReason() != 0 {
-			h.c.t.Errorf("%s has the status %v, want %d running tasks and no fault", name, status, want)
+		if status := status.NewReader(s).Of(s.ServiceByName(name)); status.GetRunning() != want {
+			h.c.t.Errorf("%s has the status %v, want %d running tasks", name, status, want)
 		}
 		if got[name] != want {
 			h.c.t.Errorf("%d programs of %s run, want %d\n%s", got[name], name, want, h.traceOf(name))

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/sickness"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -186,11 +187,12 @@ func (r *sickRules) checkStatus() {
 				continue
 			}
 			w := programs[t.ID]
+			awaitsCheck := t.Observed == taskstate.Starting && templateOf(s, t).GetContainer().GetHealth() != nil
 			if slot.GetRunning() {
 				running++
 				reportedLately := time.Since(time.Unix(0, t.RanAt)) < delay // a hung start is reported late, also of an ended program
 				r.require(time.Since(r.ranAt[t.ID]) < delay || reportedLately, "a slot that counts as running has a program", t)
-			} else if w != nil && t.HoldsReplica() && time.Since(r.ranSince[t.ID]) > delay && time.Since(r.wellSince[w]) > 3*delay {
+			} else if w != nil && t.HoldsReplica() && !awaitsCheck && time.Since(r.ranSince[t.ID]) > delay && time.Since(r.wellSince[w]) > 3*delay {
 				r.require(false, "a program on a healthy host counts as running", t)
 			}
 		}
