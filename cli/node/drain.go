@@ -87,9 +87,12 @@ func (d *drain) newBlocks() []string {
 	return formatter.BlockedTasks(tasks)
 }
 
+// afterDeadline is the time for which a drain is still followed after its deadline, to see which tasks the deadline stops.
+const afterDeadline = time.Second
+
 // follow shows the progress on a terminal. It returns "" when the tasks have left, or else what it has waited for.
 func (d *drain) follow(ctx context.Context) (unfinished string) {
-	ctx, stop := context.WithTimeout(ctx, d.limit)
+	ctx, stop := context.WithTimeout(ctx, max(d.limit, d.deadline+afterDeadline))
 	defer stop()
 	screen := progress.Screen{W: d.api.Streams().Err}
 	screen.Width, _ = d.api.Streams().Terminal()
