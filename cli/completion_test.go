@@ -10,8 +10,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/completion"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/textfile/textfiletest"
 )
 

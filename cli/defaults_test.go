@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 )
 
 func TestUpdateListsChangedDefaults(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/mattn/go-shellwords"
 
 	"github.com/skep-project/skep/cli"
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/iostreams"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

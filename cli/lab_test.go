@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/contextstore"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/iostreams"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/phrase"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )

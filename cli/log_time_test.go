@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 )
 
 // managed matches the first word of commands that managers carry out.

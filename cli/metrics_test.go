@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 )
 
 func TestMetricsPrintsTheFilesOfThePackageWithoutADaemon(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -3,7 +3,7 @@ package cli_test
 import (
 	"testing"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 )
 
 func TestPromoteWitnessWaitsForItsVote(t *testing.T) {

@@ -1,49 +1,36 @@
-package commands
+package clitest
 
 import (
-	"context"
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
-	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// stepTime is the time that a node takes for each step of a task. A program that ends does so after runTime.
-const stepTime, runTime = 100 * time.Millisecond, time.Second
+// StepTime is the time that a node takes for each step of a task, in virtual time. A program that ends does so after ten steps.
+const StepTime = 100 * time.Millisecond
 
-// runNodes reports the states of the tasks on all ready nodes, until ctx ends.
-func (s *swarm) runNodes(ctx context.Context) {
-	steps := time.NewTicker(stepTime)
-	defer steps.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-steps.C:
+// stepTasks reports the next state of each task on a ready node.
+func (s *Swarm) stepTasks() {
+	snap := s.Snapshot()
+	for t := range snap.Tasks() {
+		if t.Terminal() || !isReady(snap, t.Node) {
+			continue
 		}
-		snap := s.Snapshot()
-		for t := range snap.Tasks() {
-			if t.Terminal() || !isReady(snap, t.Node) {
-				continue
-			}
-			if status := nextStatus(snap, t); status != nil {
-				if s.advanceLog(); len(t.Volumes) > 0 {
-					s.powerOn(t.Node[15]) // it lists its volumes
-				}
-				// The planner may have deleted the task since.
-				_ = s.Raft.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: t.ID.Bytes(), Node: t.Node.Bytes(), Status: status}}})
-			}
+		status := s.nextStatus(snap, t)
+		if status == nil {
+			continue
 		}
+		// The node or the task may have been deleted since.
+		if len(t.Volumes) > 0 {
+			_ = s.Raft.Do(s.observation(t.Node[15], snap.Node(t.Node).GetStatus()))
+		}
+		_ = s.Raft.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: t.ID.Bytes(), Node: t.Node.Bytes(), Status: status}}})
 	}
 }
 
@@ -59,15 +46,17 @@ func isReady(snap *store.Snapshot, node id.ID) bool {
 //	sick       it fails its health check after a second, and keeps running
 //	complete   it exits with 0 after a second
 //	crash      it exits with 1 after a second
+//	stubborn   it ignores the signal to stop for an hour
 //
 // With "-on-3", a program does that only on dev03, and with "-later" only after an update. Each other program runs until it is stopped.
-func nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
+func (s *Swarm) nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
 	container := snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer()
 	has := func(word string) bool { return slices.Contains(container.GetArgs(), word) }
 	does := func(word string) bool {
 		return has(word) || has(word+"-on-3") && t.Node[15] == 3 || has(word+"-later") && t.Revision > 1
 	}
 	switch {
+	case t.Desired > taskstate.Running && does("stubborn") && t.Observed == taskstate.Running && snap.Now().UnixNano()-t.DesiredAt < int64(time.Hour):
 	case t.Desired > taskstate.Running:
 		return &modelv1.TaskStatus{State: taskstate.Shutdown}
 	case does("missing"):
@@ -82,21 +71,13 @@ func nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskStatus {
 		return &modelv1.TaskStatus{State: taskstate.Running, ProbeAnswer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}
 	case t.Observed == taskstate.Starting:
 		return &modelv1.TaskStatus{State: taskstate.Running}
-	case snap.Now().UnixNano()-t.RanAt < int64(runTime):
+	case snap.Now().UnixNano()-t.RanAt < int64(10*s.stepTime):
 	case does("sick") && t.Readiness() == nil:
 		return &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true, Reason: "unhealthy: lags"}}
 	case does("complete"):
 		return &modelv1.TaskStatus{State: taskstate.Complete, ExitCode: new(int32(0))}
 	case does("crash"):
 		return &modelv1.TaskStatus{State: taskstate.Failed, Error: phrase.NonZeroExit(1), ExitCode: new(int32(1))}
-	}
-	return nil
-}
-
-// answerAsNode answers the questions of the manager as a node without faults and without earlier data.
-func (s *swarm) answerAsNode(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
-	if !isReady(s.Snapshot(), node) {
-		return rpc.Errorf(errdefs.ErrFailedPrecondition, "node dev%02d is down: no heartbeat", node[15])
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/id"
 )
 

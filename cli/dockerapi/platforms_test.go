@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

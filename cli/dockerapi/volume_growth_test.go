@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/id"
 )
 

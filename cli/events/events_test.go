@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/events"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )

@@ -1,11 +1,11 @@
-// Package clitest provides a fake cluster for tests of ctl. It serves the Control and
+// Package faketest provides a fake cluster for tests of ctl. It serves the Control and
 // Local services on a unix socket, so that tests can run whole commands without a daemon.
 //
 // The fake keeps its state in memory. It behaves like a manager where commands depend on
 // it: object references, versions, request ids, errors with hints, and a watch that
 // starts with the complete state. It runs no containers: tasks of a service run at once,
 // or have the state that the test sets.
-package clitest
+package faketest
 
 import (
 	"bytes"
@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
@@ -251,10 +252,7 @@ func (l leader) Freshness() rpc.Freshness {
 }
 
 // A Result contains the output and exit code of a command.
-type Result struct {
-	Out, Err string
-	Code     int
-}
+type Result = clitest.Result
 
 // Run runs ctl against the cluster. With a nil cluster no daemon answers.
 func Run(t testing.TB, s *Swarm, args ...string) Result {

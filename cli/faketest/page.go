@@ -1,4 +1,4 @@
-package clitest
+package faketest
 
 import controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 

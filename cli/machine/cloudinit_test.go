@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

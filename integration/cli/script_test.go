@@ -26,7 +26,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/skep-project/skep/cli"
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/integration/internal/freeport"
 	"github.com/skep-project/skep/integration/internal/rundir"
 	"github.com/skep-project/skep/internal/testenv"

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/cli/clitest"
 )
 
 func TestADeploymentFailsIfAServiceConvergesWithOtherSettings(t *testing.T) {
@@ -23,15 +25,15 @@ secrets:
 		"secret rotate -d key <other":              "",
 		"service update -d --force s_web":          "",
 	} {
-		inSwarm(t, current, func(s *swarm) {
-			s.ctl("secret create key - <first")
-			var got result
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			s.Ctl("secret create key - <first")
+			var got clitest.Result
 			var deploying sync.WaitGroup
-			deploy := s.deployFiles(map[string]string{"stack.yml": stack, "page": "first"})
-			deploying.Go(func() { got = s.run(deploy) })
+			deploy := s.DeployFiles(map[string]string{"stack.yml": stack, "page": "first"})
+			deploying.Go(func() { got = s.RunLine(deploy) })
 			time.Sleep(time.Second)
-			s.ctl(change)
-			if deploying.Wait(); (got.code == 0) != (want == "") || !strings.Contains(got.err, want) {
+			s.Ctl(change)
+			if deploying.Wait(); (got.Code == 0) != (want == "") || !strings.Contains(got.Err, want) {
 				t.Errorf("%s: want the error %q, got %v", change, want, got)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/manager/stats"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -16,7 +17,7 @@ import (
 type situation struct {
 	name string
 	// before prepares the swarm. It can be nil.
-	before func(s *swarm)
+	before func(s *clitest.Swarm)
 	// The command is "service create" with the flags and the program, and again "stack deploy" with the keys. Otherwise it is command.
 	flags, keys, program string
 	command              string
@@ -51,21 +52,21 @@ func create(flags, program string) string {
 }
 
 // with returns a preparation that creates the service, and then takes the steps.
-func with(flags string, steps ...func(*swarm)) func(*swarm) {
-	return func(s *swarm) {
-		s.ctl(create(flags, "serve"))
+func with(flags string, steps ...func(*clitest.Swarm)) func(*clitest.Swarm) {
+	return func(s *clitest.Swarm) {
+		s.Ctl(create(flags, "serve"))
 		for _, step := range steps {
 			step(s)
 		}
 	}
 }
 
-func do(line string) func(*swarm) { return func(s *swarm) { s.ctl(line) } }
+func do(line string) func(*clitest.Swarm) { return func(s *clitest.Swarm) { s.Ctl(line) } }
 
 var (
 	pause    = do("node update --availability pause dev02")
 	drain    = do("node update --availability drain dev02")
-	powerOff = func(s *swarm) { s.powerOff(2) }
+	powerOff = func(s *clitest.Swarm) { s.PowerOff(2) }
 )
 
 var situations = []situation{
@@ -155,7 +156,7 @@ var situations = []situation{
 	{name: "an update is rolled back", before: with("--update-failure-action rollback"), command: update + "--args crash s_app", code: 1,
 		says: "task s_app.1 had failed: task: non-zero exit (1)", state: servicestatus.Converged, replicas: "1/1", headline: allRun},
 	{name: "an updated task fails without a restart", before: with("--restart-condition none --update-monitor 100ms"), command: update + "--args crash s_app",
-		later: 2 * runTime, state: servicestatus.Failed, replicas: "0/1", missing: 1, down: true, headline: "s_app fails on"},
+		later: 2 * time.Second, state: servicestatus.Failed, replicas: "0/1", missing: 1, down: true, headline: "s_app fails on"},
 	{name: "an updated task completes", before: with("--restart-condition none"), command: update + "--args complete s_app",
 		state: servicestatus.Completed, replicas: "0/1", headline: "s_app has completed"},
 	{name: "a global update beside a drained node", before: with(global, drain), command: update + "--env-add V=2 s_app",
@@ -177,39 +178,39 @@ var situations = []situation{
 	{name: "an update tolerates a failed successor", before: with("--replicas 3 --update-max-failure-ratio 0.5 --restart-condition none" + ownVolumes),
 		command: update + "--args missing-on-3 s_app", code: 1, timesOut: true, state: servicestatus.Degraded, replicas: "3/3", headline: "s_app has a task of an earlier version."},
 	{name: "the successor of the last task completes", command: update + "--args complete s_app", code: 1,
-		before: func(s *swarm) {
-			s.ctl("network create front")
+		before: func(s *clitest.Swarm) {
+			s.Ctl("network create front")
 			with("--replicas 2 --restart-condition on-failure --network front")(s)
 		},
 		timesOut: true, says: "1 of 2 tasks run", state: servicestatus.Degraded, replicas: "1/2", headline: "s_app has a task of an earlier version."},
-	{name: "a node is silent", before: with("--replicas 3", func(s *swarm) { s.silence(2) }), command: "service scale --timeout 1m s_app=3", code: 1, timesOut: true,
+	{name: "a node is silent", before: with("--replicas 3", func(s *clitest.Swarm) { s.Silence(2) }), command: "service scale --timeout 1m s_app=3", code: 1, timesOut: true,
 		says: "its node is lost", state: servicestatus.Degraded, replicas: "2/3", missing: 1, headline: "dev02"},
 }
 
 func TestEachViewAndExitCodeAgreesWithTheStatus(t *testing.T) {
 	t.Parallel()
 	for _, want := range situations {
-		commands := map[string]func(*swarm) string{"command": func(*swarm) string { return want.command }}
+		commands := map[string]func(*clitest.Swarm) string{"command": func(*clitest.Swarm) string { return want.command }}
 		if program := cmp.Or(want.program, "serve"); want.command == "" {
-			commands = map[string]func(*swarm) string{
-				"create": func(*swarm) string { return create(want.flags, program) },
-				"deploy": func(s *swarm) string {
-					return s.deploy(fmt.Sprintf("app: {image: alpine, command: [%s], %s}", program, want.keys))
+			commands = map[string]func(*clitest.Swarm) string{
+				"create": func(*clitest.Swarm) string { return create(want.flags, program) },
+				"deploy": func(s *clitest.Swarm) string {
+					return s.Deploy(fmt.Sprintf("app: {image: alpine, command: [%s], %s}", program, want.keys))
 				},
 			}
 		}
 		for name, command := range commands {
-			for _, version := range []manager{current, previous} {
+			for version, cfg := range bothManagers {
 				t.Run(fmt.Sprint(want.name, "/", name, "/", version), func(t *testing.T) {
 					t.Parallel()
-					inSwarm(t, version, func(s *swarm) {
+					clitest.InSwarm(t, cfg, func(s *clitest.Swarm) {
 						if want.before != nil {
 							want.before(s)
 						}
-						if r := s.want(command(s), want.code, want.says); r.took >= time.Minute-time.Second != want.timesOut {
+						if r := s.Want(command(s), want.code, want.says); r.Took >= time.Minute-time.Second != want.timesOut {
 							t.Errorf("want a timeout: %v, got %v", want.timesOut, r)
 						}
-						s.checkViews(want)
+						checkViews(s, want)
 					})
 				})
 			}
@@ -217,33 +218,33 @@ func TestEachViewAndExitCodeAgreesWithTheStatus(t *testing.T) {
 	}
 }
 
-func (s *swarm) checkViews(want situation) {
+func checkViews(s *clitest.Swarm, want situation) {
 	time.Sleep(want.later)
-	for end := time.Now().Add(time.Minute); want.program != "" && s.isBetweenCrashes() && time.Now().Before(end); {
-		time.Sleep(stepTime)
+	for end := time.Now().Add(time.Minute); want.program != "" && isBetweenCrashes(s) && time.Now().Before(end); {
+		time.Sleep(clitest.StepTime)
 	}
 	status := s.View("s_app").GetStatus()
 	if status.GetState() != want.state {
 		s.Errorf("the state is %v, want %v: %v", status.GetState(), want.state, status)
 	}
-	if got := strings.TrimSpace(s.ctl("service ls --filter name=s_app --format {{.Replicas}}")); got != want.replicas {
+	if got := strings.TrimSpace(s.Ctl("service ls --filter name=s_app --format {{.Replicas}}")); got != want.replicas {
 		s.Errorf("service ls shows %q, want %q", got, want.replicas)
 	}
 	counts := stats.CountObjects(s.Snapshot(), s.Snapshot().Now())
 	if missing, down := counts.MissingTasks["s_app"], counts.DownServices["s_app"] == 1; missing != want.missing || down != want.down {
 		s.Errorf("the metrics have %d missing tasks and down %v, want %d and %v", missing, down, want.missing, want.down)
 	}
-	if got := s.run("explain"); !strings.HasPrefix(got.out, want.headline) {
+	if got := s.RunLine("explain"); !strings.HasPrefix(got.Out, want.headline) {
 		s.Errorf("want the headline %q, got %v", want.headline, got)
 	}
 	isWell := want.state == servicestatus.Converged || want.state == servicestatus.Completed
-	if got := s.run("explain s_app"); !isWell && strings.Contains(got.out, "no fault found") {
+	if got := s.RunLine("explain s_app"); !isWell && strings.Contains(got.Out, "no fault found") {
 		s.Errorf("want a finding, got %v", got)
 	}
 }
 
 // isBetweenCrashes reports whether a task of a crash loop runs at the moment.
-func (s *swarm) isBetweenCrashes() bool {
+func isBetweenCrashes(s *clitest.Swarm) bool {
 	for _, slot := range s.View("s_app").GetStatus().GetSlots() {
 		if slot.GetRunning() && !slot.GetReady() || slot.GetPhase() == servicestatus.SlotStarting && slot.GetFailure() != nil {
 			return true
@@ -254,38 +255,38 @@ func (s *swarm) isBetweenCrashes() bool {
 
 func TestANodeThatIsLeftOutIsNamedUntilItHasTheVersion(t *testing.T) {
 	t.Parallel()
-	inSwarm(t, current, func(s *swarm) {
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		deploy := func(version string) string {
-			return s.deploy("agent: {image: alpine, environment: [V="+version+"], deploy: {mode: global}}",
+			return s.Deploy("agent: {image: alpine, environment: [V="+version+"], deploy: {mode: global}}",
 				"web: {image: alpine, environment: [V="+version+"], depends_on: {agent: {condition: service_healthy}}}")
 		}
-		s.ctl(deploy("1"))
+		s.Ctl(deploy("1"))
 		pause(s)
 		for range 2 {
-			s.want(deploy("2"), 4, "service s_agent lacks 1 of 3 tasks in its present version: dev02 is paused")
+			s.Want(deploy("2"), 4, "service s_agent lacks 1 of 3 tasks in its present version: dev02 is paused")
 		}
 		if got := s.View("s_web").GetTemplate().GetContainer().GetEnv(); got[0] != "V=2" {
 			t.Errorf("the dependent service has %v, want the new version", got)
 		}
-		s.ctl("node update --availability active dev02")
-		s.ctl(deploy("2"))
+		s.Ctl("node update --availability active dev02")
+		s.Ctl(deploy("2"))
 	})
 }
 
 func TestAFailureIsNotHiddenByANodeThatIsLeftOut(t *testing.T) {
 	t.Parallel()
-	inSwarm(t, current, func(s *swarm) {
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		pause(s)
-		s.want(s.deploy("agent: {image: alpine, deploy: {mode: global}}", `web: {image: alpine, command: [crash], restart: "no"}`), 1, "dev02 is paused", "does not restart it")
+		s.Want(s.Deploy("agent: {image: alpine, deploy: {mode: global}}", `web: {image: alpine, command: [crash], restart: "no"}`), 1, "dev02 is paused", "does not restart it")
 	})
 }
 
 func TestADeploymentWarnsOfAServiceThatStaysAtZeroReplicas(t *testing.T) {
 	t.Parallel()
-	inSwarm(t, current, func(s *swarm) {
-		deploy := s.deploy("db: {image: alpine}")
-		s.ctl(deploy)
-		s.ctl("service scale s_db=0")
-		s.want(deploy, 0, "service s_db stays at 0 replicas")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		deploy := s.Deploy("db: {image: alpine}")
+		s.Ctl(deploy)
+		s.Ctl("service scale s_db=0")
+		s.Want(deploy, 0, "service s_db stays at 0 replicas")
 	})
 }

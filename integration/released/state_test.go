@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/integration/internal/statedir"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/backup"

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli"
-	"github.com/skep-project/skep/cli/clitest"
+	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"

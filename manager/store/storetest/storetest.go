@@ -20,6 +20,8 @@ type Log struct {
 	// error, the proposal fails with it. It may write to the store, to simulate a
 	// concurrent transaction.
 	Before func(tx []byte) error
+	// Clock, if set, moves the clock of the log forward before each entry.
+	Clock func() time.Time
 
 	store *store.Store
 	mu    sync.Mutex // guards clock and serializes apply
@@ -41,6 +43,14 @@ func (l *Log) Advance(d time.Duration) {
 	l.clock = l.clock.Add(d)
 }
 
+// now returns the time of the next entry. The caller holds the lock.
+func (l *Log) now() int64 {
+	if l.Clock != nil && l.Clock().After(l.clock) {
+		l.clock = l.Clock()
+	}
+	return l.clock.UnixNano()
+}
+
 // Propose applies tx as the next entry.
 func (l *Log) Propose(ctx context.Context, tx []byte) (uint64, error) {
 	if err := context.Cause(ctx); err != nil {
@@ -54,7 +64,7 @@ func (l *Log) Propose(ctx context.Context, tx []byte) (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index := l.store.Snapshot().Index() + 1
-	return index, l.store.Apply(index, l.clock.UnixNano(), [][]byte{tx})[0]
+	return index, l.store.Apply(index, l.now(), [][]byte{tx})[0]
 }
 
 // Do applies operations as one unit without expected versions, and returns its result.
@@ -62,5 +72,5 @@ func (l *Log) Do(ops ...*logv1.Operation) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	tx := &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}}
-	return l.store.ApplyProto(l.store.Snapshot().Index()+1, l.clock.UnixNano(), []*logv1.Transaction{tx})[0]
+	return l.store.ApplyProto(l.store.Snapshot().Index()+1, l.now(), []*logv1.Transaction{tx})[0]
 }
