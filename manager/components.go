@@ -22,7 +22,6 @@ import (
 	"github.com/skep-project/skep/manager/dispatch"
 	"github.com/skep-project/skep/manager/identity"
 	"github.com/skep-project/skep/manager/keys/compromise"
-	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/membership"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/replicacheck"
@@ -72,7 +71,7 @@ func (m *Manager) newComponents() (r components, err error) {
 	if r.authority, err = authority.New(authority.Config{Members: r.registry, ExternalSigner: m.externalCA, Self: m.cfg.Node, Log: m.cfg.Log}); err != nil {
 		return components{}, err
 	}
-	r.compromise = compromise.New(compromise.Config{DB: m.db, Log: m.cfg.Log, Revoke: control.RevokeToken, Rotate: rootAdapter{r.authority}.prepareRotation})
+	r.compromise = compromise.New(compromise.Config{DB: m.db, Log: m.cfg.Log, Revoke: control.RevokeToken, Rotate: RootMaker{Authority: r.authority}.Prepare})
 	r.replicas = replicacheck.New(replicacheck.Config{
 		Store: m.store, Consensus: replicas{a}, Version: version.Version, Ring: m.cfg.Ring, Place: m.replicaPlace,
 		Commit: func(ctx context.Context, op *logv1.Operation) error {
@@ -82,7 +81,7 @@ func (m *Manager) newComponents() (r components, err error) {
 	})
 	r.workloads = workload.New(workload.Config{Snapshot: m.store.Snapshot, InContact: a.InContact, Barrier: a.Barrier, Record: m.sendAuditEvents, Log: m.cfg.Log})
 	r.control, err = control.New(control.Config{
-		Self: m.cfg.Node, DB: m.db, Group: group{a, r.membership}, Events: m.events, Users: r.authority, Roots: rootAdapter{r.authority}, Managers: identity.ManagerList,
+		Self: m.cfg.Node, DB: m.db, Group: group{a, r.membership}, Events: m.events, Users: r.authority, Roots: RootMaker{Authority: r.authority}, Managers: identity.ManagerList,
 		SignCheckpoint: m.signCheckpoint, ResolveImage: m.cfg.ResolveImage, ImagePlatforms: m.cfg.ImagePlatforms, FindImage: m.cfg.FindImage,
 		VerifyIdentities: m.cfg.VerifyIdentities, CallNode: r.streams.Call,
 		OpenNode: openNode(r.streams), RecordUse: m.auditRecorder.RecordUse, CheckRecipients: checkRecipients, DialIssuer: m.cfg.Dial,
@@ -99,61 +98,6 @@ func openNode(s *streams.Server) func(context.Context, id.ID, dispatchv1.StreamK
 		}
 		return str, nil
 	}
-}
-
-// rootAdapter adapts the CA for rotations of the root.
-type rootAdapter struct{ authority *authority.Server }
-
-// Next creates the requested root, or checks the one in msg. It returns an empty Next if
-// no rotation is necessary.
-func (r rootAdapter) Next(ctx context.Context, c *modelv1.Cluster, msg *controlv1.RotateRootRequest) (rootca.Next, error) {
-	from, err := rootca.From(c, msg)
-	if err != nil || from == nil {
-		return rootca.Next{}, err
-	}
-	cluster, err := id.FromBytes(c.GetId())
-	if err != nil {
-		return rootca.Next{}, fmt.Errorf("cluster: %w", err)
-	}
-	next := authority.NextRootRequest{Cluster: cluster, Spec: c.GetSpec(), From: from, Cross: msg.GetCross()}
-	if msg.GetCertExpiry() != 0 {
-		next.Spec = proto.CloneOf(next.Spec)
-		next.Spec.CertExpiry = msg.GetCertExpiry()
-	}
-	if len(msg.GetCertificate()) > 0 {
-		next.To = &modelv1.RootKey{Certificate: msg.GetCertificate(), Key: msg.GetKey(), External: msg.GetExternal(), Given: true}
-	}
-	to, cross, err := r.authority.NextRoot(ctx, next, time.Now())
-	if err != nil {
-		return rootca.Next{}, rpc.Errorf(errdefs.ErrInvalidArgument, "next root: %v", err)
-	}
-	return rootca.Next{From: from, To: to, Cross: cross}, nil
-}
-
-// VerifyExternal returns an error unless each external CA can sign for the root of c.
-func (r rootAdapter) VerifyExternal(ctx context.Context, c *modelv1.Cluster, external []*modelv1.ExternalCA) error {
-	if len(external) == 0 {
-		return nil
-	}
-	cluster, err := id.FromBytes(c.GetId())
-	if err != nil {
-		return fmt.Errorf("cluster: %w", err)
-	}
-	root := &modelv1.RootKey{Certificate: c.GetRoot().GetCertificates()[0], External: external}
-	if _, err := r.authority.TestExternalCAs(ctx, cluster, c.GetSpec(), root, c.GetRoot().GetVia()); err != nil {
-		return rpc.Errorf(errdefs.ErrInvalidArgument, "external CA: %v", err)
-	}
-	return nil
-}
-
-// prepareRotation creates the root that msg requests, and returns a function that starts its
-// rotation.
-func (r rootAdapter) prepareRotation(ctx context.Context, c *modelv1.Cluster, msg *controlv1.RotateRootRequest) (func(c *modelv1.Cluster, by string, at int64) error, error) {
-	next, err := r.Next(ctx, c, msg)
-	if err != nil {
-		return nil, err
-	}
-	return func(c *modelv1.Cluster, by string, at int64) error { return rootca.Begin(c, msg, next, by, at) }, nil
 }
 
 // group adapts the raft group for control.

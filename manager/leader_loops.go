@@ -111,7 +111,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "root CA", action: "RotateRoot", pause: 500 * time.Millisecond, step: func(ctx context.Context) error { return rootca.Step(ctx, m.db, m.cfg.Log) }},
 		{name: "root schedule", action: "RotateRoot", watch: []store.Key{cluster}, pause: time.Minute,
 			step: func(ctx context.Context) error {
-				return rootca.StartScheduled(ctx, m.db, m.cfg.Log, rootAdapter{m.components.authority}.Next)
+				return rootca.StartScheduled(ctx, m.db, m.cfg.Log, RootMaker{Authority: m.components.authority}.Next)
 			}},
 		{name: "service CA", action: "KeepServiceCA", pause: time.Minute, step: func(ctx context.Context) error { return servicekeys.Prune(ctx, m.db) }},
 		// The end of a login makes no audit record.
