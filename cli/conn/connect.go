@@ -38,12 +38,15 @@ type Remote struct {
 	Discover bool
 	// Keep is called when the list of managers changed. It may be nil.
 	Keep func(*contextstore.Context)
-	// Dial opens connections. Nil means a net.Dialer.
+	// Dial opens connections. Nil means DialManager of the streams.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // WithRemote sets how c connects to hosts on the network, and returns c.
 func (c *Conn) WithRemote(r Remote) *Conn {
+	if r.Dial == nil {
+		r.Dial = c.streams.DialManager
+	}
 	if r.Dial == nil {
 		var d net.Dialer
 		r.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }

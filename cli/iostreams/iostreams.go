@@ -51,6 +51,8 @@ type Streams struct {
 	Poll time.Duration
 	// DialSocket connects to the socket of a daemon. Nil means a net.Dialer.
 	DialSocket func(ctx context.Context, path string) (net.Conn, error)
+	// DialManager connects to a manager on the network. Nil means a net.Dialer.
+	DialManager func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // A Console is a terminal that a remote program can use.
