@@ -34,13 +34,10 @@ func (s *Swarm) observation(n byte, status *modelv1.NodeStatus) *logv1.Operation
 	d := &modelv1.NodeDescription{
 		Hostname: fmt.Sprintf("dev%02d", n), Address: fmt.Sprintf("192.0.2.%d", n), Os: "linux", Architecture: "x86_64",
 		Version: "v0.5.0", FeatureLevel: featurelevel.Seventh, Runtime: "containerd 2.3.7, runc 1.5.2", WireguardKey: []byte{n},
-		Resources: &modelv1.Resources{NanoCpus: 1e9, MemoryBytes: 1 << 30}, Volumes: map[string][]byte{},
+		Resources: &modelv1.Resources{NanoCpus: 1e9, MemoryBytes: 1 << 30}, Volumes: s.volumeIDs(n), Trusts: s.trustedRoots(),
 	}
 	if s.cfg.Previous {
 		d.Version, d.FeatureLevel = "v0.4.0", featurelevel.Floor
-	}
-	for v := range s.Snapshot().VolumesByNode(swarmtest.Num(n)) {
-		d.Volumes[v.GetName()] = v.GetId()
 	}
 	s.hostsMu.Lock()
 	defer s.hostsMu.Unlock()

@@ -43,6 +43,9 @@ type Config struct {
 	Previous bool
 	// OnWorker runs the commands on a worker, which refuses the control API.
 	OnWorker bool
+	// CA gives the swarm a root, and its nodes certificates. Join tokens, users, Client, root rotations and the export of the
+	// audit trail need it.
+	CA bool
 }
 
 // A Swarm is a running swarm with simulated hosts. Its methods end the test if they fail, unless they return an error.
@@ -65,7 +68,7 @@ type Swarm struct {
 	hosts
 	agentCalls
 	agentStreams
-	authority
+	certificates
 }
 
 // InSwarm runs a test in virtual time, so that waits take no time.
@@ -93,6 +96,7 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	s.Raft.Clock = time.Now
 	s.Store.Observe(s.Events)
 	s.Init(cfg.Managers, nil, false)
+	s.advertiseAddresses()
 	if !cfg.Previous {
 		s.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Seventh}}})
 	}
@@ -111,6 +115,7 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	s.Server = must(control.New(api))
 	s.API = s.Server
 	s.serve()
+	s.every(5, s.stepMembers)
 
 	loop := reconcile.New(reconcile.Config{DB: s.DB, Store: s.Store, Log: discard})
 	s.running.Go(func() { _ = loop.Run(s.ctx) }) // it ends with the test
