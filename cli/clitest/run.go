@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -77,9 +75,6 @@ func (s *Swarm) RunIn(ctx context.Context, streams iostreams.Streams, args ...st
 
 // RunWithoutDaemon runs ctl on a host on which no daemon runs.
 func RunWithoutDaemon(t testing.TB, streams iostreams.Streams, args ...string) Result {
-	streams.DialSocket = func(context.Context, string) (net.Conn, error) {
-		return nil, &net.OpError{Op: "dial", Net: "unix", Err: os.NewSyscallError("connect", syscall.ENOENT)}
-	}
 	return run(t.Context(), streams, args)
 }
 

@@ -110,6 +110,7 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 
 	api := s.Config(s.callNode)
 	api.OpenNode = s.openNode
+	OnNodeCall(s, s.Containers.listProcesses)
 	s.Registry.connect(&api)
 	s.startAuthority(&api)
 	s.Server = must(control.New(api))
