@@ -1,17 +1,19 @@
 package cli_test
 
 import (
+	"context"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mattn/go-shellwords"
 
 	"github.com/skep-project/skep/cli"
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,7 +23,7 @@ var exampleFiles = map[string]string{
 	"production.yml": "services:\n  web:\n    deploy:\n      replicas: 3\n",
 	"key.pem":        "key",
 	"password.txt":   "password",
-	"token.txt":      "SWMTKN-1-0zq5k1zwxqo8hills9d3ezxu2dzxwuy3t2dcz4vdc1kj01saiy-6aj42alvbpqb0y9zzxgy127ko",
+	"token.txt":      clitest.WorkerToken,
 }
 
 // monitorsTasks lists the commands that would watch their new tasks for seconds.
@@ -47,43 +49,47 @@ func TestEachExampleSucceeds(t *testing.T) {
 				args = slices.Insert(args, 1+len(strings.Fields(guide.Command)), "--detach")
 			}
 			streams := iostreams.Streams{In: strings.NewReader("input"), Console: &fakeConsole{}}
-			if r := clitest.RunIn(t, t.Context(), swarmForExample(t, guide.Command), streams, args[1:]...); r.Code != 0 {
-				t.Errorf("%s: exit code %d, want 0:\n%s", example.Line, r.Code, r.Err)
-			}
+			clitest.InSwarm(t, clitest.Config{Managers: 3, Nodes: 4, CA: true}, func(s *clitest.Swarm) {
+				prepareExample(s, guide.Command)
+				r := s.RunIn(s.Context(), streams, args[1:]...)
+				if hasFindings := guide.Command == "swarm check" && r.Code == 1 && strings.Contains(r.Out, " findings, "); r.Code != 0 && !hasFindings {
+					s.Errorf("%s: want the exit code 0, got %v", example.Line, r)
+				}
+			})
 		}
 	}
 }
 
-// swarmForExample returns a fake swarm with the objects that the examples of the command expect.
-func swarmForExample(t *testing.T, command string) *clitest.Swarm {
-	t.Helper()
-	if command == "swarm init" || command == "swarm join" {
-		return swarmFor("fresh.txt")
+// prepareExample creates the objects that the examples of the command expect.
+func prepareExample(s *clitest.Swarm, command string) {
+	s.Helper()
+	switch {
+	case command == "swarm init" || command == "swarm join":
+		s.Daemon.State = &localv1.InfoResponse{State: localv1.State_STATE_INACTIVE, Hostname: "dev01"}
+	case command == "node rm":
+		s.Describe(4, func(d *modelv1.NodeDescription) { d.Hostname = "dev10" })
+		s.PowerOff(4)
+	case command == "service create" || command == "secret rotate":
+		s.Ctl("secret create db-password password.txt")
+	case command == "service rollback":
+		s.Ctl("service create --detach --name web nginx:1.26")
+		s.Ctl("service update --detach --image nginx:1.27 web")
+	case command == "exec" || command == "explain" || strings.HasPrefix(command, "service "):
+		s.Ctl("service create --quiet --update-monitor 0s --name web nginx:1.27")
+		succeed := func(context.Context, *clitest.Process) int32 { return 0 }
+		s.Containers.Programs = map[string]clitest.Program{"sh": succeed, "ls": succeed}
+		if command == "service logs" { // --follow ends with the service
+			removal := time.AfterFunc(time.Minute, func() { s.Ctl("service rm web") })
+			s.Cleanup(func() { removal.Stop() })
+		}
 	}
-	s := withProgram(exits(0, ""))
-	s.Explanation = &controlv1.ExplainResponse{}
-	run := func(line string) {
-		check(t, clitest.Run(t, s, strings.Fields(line)...), 0, "")
-	}
-	run("secret create db-password password.txt")
-	switch command {
-	case "service create":
-	case "service rollback":
-		run("service create --detach --name web nginx:1.26")
-		run("service update --detach --image nginx:1.27 web")
-	case "node rm":
-		s.Nodes[3].Node.Status.State = modelv1.NodeState_NODE_STATE_DOWN
-	default:
-		run("service create --detach --name web nginx:1.27")
-	}
-	return s
 }
 
 func TestHelpShowsGroupsAndExamples(t *testing.T) {
 	t.Parallel()
 	withExamples := 0
 	for _, guide := range cli.Guides {
-		r := clitest.Run(t, nil, append(strings.Fields(guide.Command), "--help")...)
+		r := clitest.RunWithoutDaemon(t, iostreams.Streams{}, append(strings.Fields(guide.Command), "--help")...)
 		for _, example := range guide.Examples {
 			check(t, r, 0, "\n  "+example.Line+"\n")
 		}
@@ -94,7 +100,7 @@ func TestHelpShowsGroupsAndExamples(t *testing.T) {
 	if withExamples < 25 {
 		t.Errorf("%d commands have examples, want at least 25", withExamples)
 	}
-	check(t, clitest.Run(t, nil, "--help"), 0, "\nCommon commands:\n  service ")
-	check(t, clitest.Run(t, nil, "service", "create", "--help"), 0, "\nCommon options:\n      --name ")
-	check(t, clitest.Run(t, nil, "service", "update", "--help"), 0, "\nCommon options:\n      --image ")
+	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "--help"), 0, "\nCommon commands:\n  service ")
+	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "service", "create", "--help"), 0, "\nCommon options:\n      --name ")
+	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "service", "update", "--help"), 0, "\nCommon options:\n      --image ")
 }

@@ -2,12 +2,13 @@ package cli_test
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
@@ -15,87 +16,93 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
-func logTask(name string, slot uint64, node string) *controlv1.LogTask {
-	return &controlv1.LogTask{Id: clitest.ID(name), Service: clitest.ID("web"), ServiceName: "web", Slot: slot, Node: clitest.ID(node), NodeName: node}
+func logLine(at time.Duration, text string) *localv1.LogLine {
+	return &localv1.LogLine{Time: clitest.Epoch.Add(at).UnixNano(), Text: []byte(text)}
 }
 
-func logLine(task string, at time.Duration, text string) *localv1.LogLine {
-	return &localv1.LogLine{Task: clitest.ID(task), Time: clitest.Epoch.Add(at).UnixNano(), Text: []byte(text)}
-}
-
-// swarmWithLogs returns a swarm whose tasks one and ten have printed lines.
-func swarmWithLogs() *clitest.Swarm {
-	s := clitest.ThreeManagers()
-	long, failed := logLine("ten", 3, "lo"), logLine("ten", 5, "fai\x1b[2Jled")
-	long.Partial, failed.Stderr = true, true
-	s.LogMessages = []*controlv1.ReadServiceLogsResponse{
-		{}, {Tasks: []*controlv1.LogTask{logTask("one", 1, "dev01"), logTask("ten", 10, "dev02")}, Lines: []*localv1.LogLine{logLine("one", 1, "\x1b[32mhello\x1b[0m\r"), long}},
-		{Lines: []*localv1.LogLine{logLine("ten", 4, "ng"), failed}},
-	}
-	s.LogMessages[1].Tasks[0].Attributes = "tag=web,tier=front"
-	return s
+// withLogs runs a test in a swarm in which the tasks web.1 and web.10 on dev02 have printed lines.
+func withLogs(t *testing.T, test func(s *clitest.Swarm)) {
+	t.Helper()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Ctl("service create --quiet --update-monitor 0s --name web --replicas 10 --constraint node.hostname==dev02 --log-opt tag=web --log-opt labels=tier --container-label tier=front nginx")
+		long, failed := logLine(3, "lo"), logLine(5, "fai\x1b[2Jled")
+		long.Partial, failed.Stderr = true, true
+		s.Print(s.RunningTask("web.1").ID, logLine(1, "\x1b[32mhello\x1b[0m\r"))
+		s.Print(s.RunningTask("web.10").ID, long, logLine(4, "ng"), failed)
+		test(s)
+	})
 }
 
 func TestServiceLogsFormats(t *testing.T) {
 	t.Parallel()
-	one, ten := formatter.ShortID(clitest.ID("one")), formatter.ShortID(clitest.ID("ten"))
-	for _, tt := range []struct{ flags, out, err string }{
-		{"", "web.1." + one + "@dev01     | \x1b[32mhello\x1b[0m\r\nweb.10." + ten + "@dev02    | long\n", "web.10." + ten + "@dev02    | fai\x1b[2Jled\n"},
-		{"--no-task-ids -t", "2026-03-01T12:00:00.000000001Z web.1@dev01     | \x1b[32mhello\x1b[0m\r\n2026-03-01T12:00:00.000000003Z web.10@dev02    | long\n",
-			"2026-03-01T12:00:00.000000005Z web.10@dev02    | fai\x1b[2Jled\n"},
-		{"--raw -t", "2026-03-01T12:00:00.000000001Z \x1b[32mhello\x1b[0m\r\n2026-03-01T12:00:00.000000003Z long\n", "2026-03-01T12:00:00.000000005Z fai\x1b[2Jled\n"},
-		{"--raw --details", "node=" + formatter.ID(clitest.ID("dev01")) + ",service=" + formatter.ID(clitest.ID("web")) + ",task=" + formatter.ID(clitest.ID("one")) +
-			",tag=web,tier=front,stream=stdout \x1b[32mhello", ""},
-		{"--raw", "\x1b[32mhello\x1b[0m\r\nlong\n", "fai\x1b[2Jled\n"},
-		{"--no-trunc --no-task-ids --no-resolve", formatter.ID(clitest.ID("web")) + ".1@" + formatter.ID(clitest.ID("dev01")), ""},
-		{"--details --no-trunc", "." + formatter.ID(clitest.ID("one")) + "@dev01     | node=" + formatter.ID(clitest.ID("dev01")) + ",service=" + formatter.ID(clitest.ID("web")) +
-			",task=" + formatter.ID(clitest.ID("one")) + ",tag=web,tier=front,stream=stdout \x1b", "stream=stderr fai"},
-	} {
-		r := clitest.Run(t, swarmWithLogs(), append(strings.Fields("service logs "+tt.flags), "web")...)
-		if r.Code != 0 || !strings.Contains(r.Out, tt.out) || !strings.Contains(r.Err, tt.err) {
-			t.Errorf("%s: exit %d\n%q\nand\n%q; want\n%q\nand\n%q", tt.flags, r.Code, r.Out, r.Err, tt.out, tt.err)
+	withLogs(t, func(s *clitest.Swarm) {
+		first := s.RunningTask("web.1")
+		one, ten := formatter.ShortID(first.ID.Bytes()), formatter.ShortID(s.RunningTask("web.10").ID.Bytes())
+		details := "node=" + first.Node.String() + ",service=" + first.Service.String() + ",task=" + first.ID.String() + ",tag=web,tier=front,stream=stdout "
+		for _, tt := range []struct{ flags, out, err string }{
+			{"", "web.1." + one + "@dev02     | \x1b[32mhello\x1b[0m\r\nweb.10." + ten + "@dev02    | long\n", "web.10." + ten + "@dev02    | fai\x1b[2Jled\n"},
+			{"--no-task-ids -t", "2026-03-01T12:00:00.000000001Z web.1@dev02     | \x1b[32mhello\x1b[0m\r\n2026-03-01T12:00:00.000000003Z web.10@dev02    | long\n",
+				"2026-03-01T12:00:00.000000005Z web.10@dev02    | fai\x1b[2Jled\n"},
+			{"--raw -t", "2026-03-01T12:00:00.000000001Z \x1b[32mhello\x1b[0m\r\n2026-03-01T12:00:00.000000003Z long\n", "2026-03-01T12:00:00.000000005Z fai\x1b[2Jled\n"},
+			{"--raw --details", details + "\x1b[32mhello", ""},
+			{"--raw", "\x1b[32mhello\x1b[0m\r\nlong\n", "fai\x1b[2Jled\n"},
+			{"--no-trunc --no-task-ids --no-resolve", first.Service.String() + ".1@" + first.Node.String(), ""},
+			{"--details --no-trunc", "." + first.ID.String() + "@dev02     | " + details + "\x1b", "stream=stderr fai"},
+		} {
+			r := s.RunArgs(append(strings.Fields("service logs "+tt.flags), "web")...)
+			if r.Code != 0 || !strings.Contains(r.Out, tt.out) || !strings.Contains(r.Err, tt.err) {
+				s.Errorf("%s: exit %d\n%q\nand\n%q; want\n%q\nand\n%q", tt.flags, r.Code, r.Out, r.Err, tt.out, tt.err)
+			}
 		}
-	}
+	})
 }
 
 func TestServiceLogsCannotControlATerminal(t *testing.T) {
 	t.Parallel()
-	for flag, want := range map[string]string{"--no-task-ids": "\x1b[0m     | hello\n", "--raw": "\x1b[32mhello\x1b[0m\r\n"} {
-		streams := iostreams.Streams{Width: func() int { return 80 }, Terminal: func() (int, bool) { return 80, true }}
-		r := clitest.RunIn(t, t.Context(), swarmWithLogs(), streams, "service", "logs", flag, "web")
-		if !strings.Contains(r.Out, want) || strings.Contains(r.Err, "\x1b[2J") != (flag == "--raw") {
-			t.Errorf("%s: printed %q and %q, want %q", flag, r.Out, r.Err, want)
+	withLogs(t, func(s *clitest.Swarm) {
+		for flag, want := range map[string]string{"--no-task-ids": "\x1b[0m     | hello\n", "--raw": "\x1b[32mhello\x1b[0m\r\n"} {
+			streams := iostreams.Streams{Width: func() int { return 80 }, Terminal: func() (int, bool) { return 80, true }}
+			r := s.RunIn(s.Context(), streams, "service", "logs", flag, "web")
+			if !strings.Contains(r.Out, want) || strings.Contains(r.Err, "\x1b[2J") != (flag == "--raw") {
+				s.Errorf("%s: printed %q and %q, want %q", flag, r.Out, r.Err, want)
+			}
 		}
-	}
-	streams := iostreams.Streams{Width: func() int { return 80 }, LookupEnv: func(name string) (string, bool) { return "1", name == "NO_COLOR" }}
-	if r := clitest.RunIn(t, t.Context(), swarmWithLogs(), streams, "service", "logs", "web"); strings.Contains(r.Out, "\x1b") {
-		t.Errorf("with NO_COLOR: printed %q", r.Out)
-	}
+		streams := iostreams.Streams{Width: func() int { return 80 }, LookupEnv: func(name string) (string, bool) { return "1", name == "NO_COLOR" }}
+		if r := s.RunIn(s.Context(), streams, "service", "logs", "web"); strings.Contains(r.Out, "\x1b") {
+			s.Errorf("with NO_COLOR: printed %q", r.Out)
+		}
+	})
 }
 
 func TestServiceLogsContinueAtTheLastLine(t *testing.T) {
 	t.Parallel()
-	s := swarmWithLogs()
-	s.LogMessages = append(s.LogMessages, nil, &controlv1.ReadServiceLogsResponse{Lines: []*localv1.LogLine{logLine("one", 9, "again")}})
-	s.Fail["ReadServiceLogs"] = []error{rpc.Errorf(errdefs.ErrUnavailable, "the manager went away")}
-	r := clitest.Run(t, s, "service", "logs", "--raw", "-n", "5", "web")
-	if r.Code != 0 || !strings.HasSuffix(r.Out, "long\nagain\n") || len(s.LogRequests) != 2 {
-		t.Fatalf("exit %d: %q %q, %d requests", r.Code, r.Out, r.Err, len(s.LogRequests))
-	}
-	after := map[string]int64{}
-	for _, p := range s.LogRequests[1].GetPositions() {
-		after[string(p.GetTask())] = p.GetAfter() - clitest.Epoch.UnixNano()
-	}
-	if s.LogRequests[0].GetTail() != 5 || after[string(clitest.ID("one"))] != 1 || after[string(clitest.ID("ten"))] != 5 {
-		t.Errorf("requests %v, want the last 5 lines and then those after the last ones", s.LogRequests)
-	}
+	withLogs(t, func(s *clitest.Swarm) {
+		full := strings.Repeat("x", 32<<10) // it ends the first message
+		s.Print(s.RunningTask("web.10").ID, logLine(6, full))
+		s.Print(s.RunningTask("web.1").ID, logLine(9, "again"))
+		var answers atomic.Int32
+		clitest.OnAnswer(s, func(m *controlv1.ReadServiceLogsResponse) error {
+			if len(m.GetLines()) > 0 && answers.Add(1) == 2 {
+				return rpc.Errorf(errdefs.ErrUnavailable, "the manager went away")
+			}
+			return nil
+		})
+		if got, want := s.Ctl("service logs --raw -n 5 web"), "\x1b[32mhello\x1b[0m\r\nlong\n"+full+"\nagain\n"; got != want {
+			s.Errorf("got %q, want each line once", strings.ReplaceAll(got, full, "xxx"))
+		}
+		if asked := clitest.Requests[*controlv1.ReadServiceLogsRequest](s); len(asked) != 2 || asked[0].GetTail() != 5 {
+			s.Errorf("requests %v, want one for the last 5 lines, and one for the rest", asked)
+		}
+	})
 }
 
 func TestServiceLogsReportMissingNodes(t *testing.T) {
 	t.Parallel()
-	s := swarmWithLogs()
-	s.LogMessages = append(s.LogMessages, &controlv1.ReadServiceLogsResponse{Warnings: []string{"node dev03 is down"}})
-	check(t, clitest.Run(t, s, "service", "logs", "web"), 4, "hello", "ctl: warning: node dev03 is down\n", "ctl: the output of some tasks is missing\n")
+	withLogs(t, func(s *clitest.Swarm) {
+		s.Ctl("service create --quiet --update-monitor 0s --name db --constraint node.hostname==dev03 postgres")
+		s.Silence(3)
+		check(s.T, s.RunLine("service logs web db"), 4, "hello", "ctl: warning: the output of tasks on node dev03 is missing: node dev03 is down", "ctl: the output of some tasks is missing\n")
+	})
 }
 
 func TestServiceLogsRefusesInvalidFlags(t *testing.T) {
@@ -106,10 +113,6 @@ func TestServiceLogsRefusesInvalidFlags(t *testing.T) {
 		"--since monday web": "--since monday: want a time",
 		"--until @7 web":     "--until @7: want a time, not an index",
 	} {
-		s := swarmWithLogs()
-		check(t, clitest.Run(t, s, append([]string{"service", "logs"}, strings.Fields(line)...)...), 2, "", want)
-		if len(s.LogRequests) != 0 {
-			t.Errorf("%s: sent a request", line)
-		}
+		check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, append([]string{"service", "logs"}, strings.Fields(line)...)...), 2, "", want)
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 )
 
 // managed matches the first word of commands that managers carry out.
@@ -39,7 +40,7 @@ func TestTheManualUsesFlagsThatExist(t *testing.T) {
 				continue
 			}
 			tried++
-			if r := clitest.Run(t, nil, args...); r.Code == 2 && wrongFlag.MatchString(r.Err) {
+			if r := clitest.RunWithoutDaemon(t, iostreams.Streams{}, args...); r.Code == 2 && wrongFlag.MatchString(r.Err) {
 				t.Errorf("%s: ctl %s: %s", path, strings.Join(args, " "), r.Err)
 			}
 		}

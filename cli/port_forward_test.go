@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 )
 
 func TestPortForwardFailsAtOnceForAPortInUseOrARefusingManager(t *testing.T) {
@@ -16,8 +16,8 @@ func TestPortForwardFailsAtOnceForAPortInUseOrARefusingManager(t *testing.T) {
 	}
 	defer l.Close()
 	_, used, _ := strings.Cut(l.Addr().String(), ":")
-	s := clitest.ThreeManagers()
-	check(t, clitest.Run(t, s, "port-forward", "db", "0:80", used+":81"), 1, "", l.Addr().String(), "0:81 chooses a free one")
-	check(t, clitest.Run(t, s, "port-forward", "db", "0:80"), 1, "", "method Forward not implemented")
-	check(t, clitest.Run(t, s, "port-forward", "db"), 2, "", "want a service or task")
+	s := clitest.InRealTime(t, clitest.Config{})
+	check(t, s.RunArgs("port-forward", "db", "0:80", used+":81"), 1, "", l.Addr().String(), "0:81 chooses a free one")
+	check(t, s.RunArgs("port-forward", "db", "0:80"), 1, "", `"db" not found`)
+	check(t, s.RunArgs("port-forward", "db"), 2, "", "want a service or task")
 }

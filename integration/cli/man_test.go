@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -16,7 +18,7 @@ func TestManualPagesPassLint(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "mandoc")
 	dir := t.TempDir()
-	if r := clitest.Run(t, nil, "man", dir); r.Code != 0 {
+	if r := clitest.RunWithoutDaemon(t, iostreams.Streams{}, "man", dir); r.Code != 0 {
 		t.Fatalf("ctl man: exit %d: %s", r.Code, r.Err)
 	}
 	pages := 0

@@ -5,7 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -29,7 +30,7 @@ func (f flag) check(t *testing.T) error {
 	if !help {
 		line = append(line, f.name, unknown)
 	}
-	r := clitest.Run(t, nil, append(line, "--help")...)
+	r := clitest.RunWithoutDaemon(t, iostreams.Streams{}, append(line, "--help")...)
 	switch {
 	case r.Code == 0 && (help || f.valued):
 		return nil

@@ -16,7 +16,8 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/integration/internal/statedir"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/backup"
@@ -190,7 +191,7 @@ func TestAuditExportVerifies(t *testing.T) {
 	for _, file := range exports {
 		r := release{t, filepath.Dir(filepath.Dir(file))}
 		lines := slices.Collect(strings.Lines(string(r.read("state", "audit-export.jsonl"))))
-		result := clitest.Run(t, nil, "audit", "verify", file)
+		result := clitest.RunWithoutDaemon(t, iostreams.Streams{}, "audit", "verify", file)
 		t.Logf("%s", result.Out)
 		if result.Code != 0 || len(lines) < 3 {
 			t.Errorf("ctl audit verify %s, with %d lines: exit code %d: %s", file, len(lines), result.Code, result.Err)

@@ -10,7 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/hostreport"
 )
 
@@ -58,7 +59,7 @@ func TestTheBackupsInABucketAreListed(t *testing.T) {
 		if err := os.WriteFile(login, []byte("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=unused\n"), 0o600); err != nil {
 			r.Fatal(err)
 		}
-		got := clitest.Run(r.T, nil, "swarm", "backup", "ls", "--repository", "s3:"+bucket.URL+"/backups", "--login-file", login)
+		got := clitest.RunWithoutDaemon(r.T, iostreams.Streams{}, "swarm", "backup", "ls", "--repository", "s3:"+bucket.URL+"/backups", "--login-file", login)
 		if got.Code != 0 || got.Out != want || want == "" {
 			r.Errorf("ctl swarm backup ls: exit code %d, output %q, want %q and at least one name: %s", got.Code, got.Out, want, got.Err)
 		}
