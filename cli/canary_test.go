@@ -5,45 +5,46 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestAnUpdateWithCanariesReturnsBeforeItsPromotion(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddNetworks().AddPing()
-	run := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line+" ping")...) }
-	check(t, run("update --canary 0 --force"), iostreams.ExitUsage, "", "at least 1")
-	check(t, run("update --canary 5 --force"), 0, "ping\n", "The canaries wait for: ctl service promote ping")
-	check(t, run("promote --to 6"), 0, "ping\n", "The canaries wait for")
-	check(t, run("ps"), 0, "ping.1", "its canaries wait for: ctl service promote ping")
-	wantInOrder(t, run("inspect").Out, `"Canaries": 6`, `"WaitsSince"`)
-	wantInOrder(t, run("inspect --pretty").Out, "Canaries:", "6", "Passed:")
-	check(t, run("promote"), 0, "ping\n", "converged")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Ctl("service create --name ping --replicas 3 alpine")
+		run := func(line string) clitest.Result { return s.RunLine("service " + line + " ping") }
+		check(t, run("update --canary 0 --force"), iostreams.ExitUsage, "", "at least 1")
+		check(t, run("update --canary 1 --force"), 0, "ping\n", "The canaries wait for: ctl service promote ping")
+		check(t, run("promote --to 2"), 0, "ping\n", "The canaries wait for")
+		check(t, run("ps"), 0, "ping.1", "its canaries wait for: ctl service promote ping")
+		wantInOrder(s.T, run("inspect").Out, `"Canaries": 2`, `"WaitsSince"`)
+		wantInOrder(s.T, run("inspect --pretty").Out, "Canaries:", "2", "Passed:")
+		check(t, run("promote"), 0, "ping\n", "converged")
+	})
 }
 
 func TestARepeatedPromotionJoinsOnlyItsOwnUpdate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		flags    string
-		canaries uint64
-		passed   int64
-		state    modelv1.UpdateState
-		code     int
+		first, flags string
+		code         int
 	}{
-		"to all":         {"", 0, 1, modelv1.UpdateState_UPDATE_STATE_UPDATING, 0},
-		"to some":        {"--to 2", 2, 0, modelv1.UpdateState_UPDATE_STATE_UPDATING, 0},
-		"another update": {"", 0, 0, modelv1.UpdateState_UPDATE_STATE_UPDATING, 1},
-		"a rollback":     {"", 0, 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 1},
+		"to all":         {"promote", "", 0},
+		"to some":        {"promote --to 2", "--to 2", 0},
+		"another update": {"update --env-add V=3", "", 1},
+		"a rollback":     {"rollback", "", 1},
 	} {
-		s := clitest.ThreeManagers().AddNetworks().AddPing()
-		svc := s.Services[0].GetService()
-		svc.Target, svc.Canaries, svc.Update = svc.GetCurrent()+1, c.canaries, &modelv1.UpdateStatus{State: c.state, WaitsSince: c.passed}
-		r := clitest.Run(t, s, strings.Fields("service promote --detach "+c.flags+" ping")...)
-		if r.Code != c.code || r.Code == 0 && slices.Contains(s.Calls, "PromoteService") {
-			t.Errorf("%s: got %+v after %q, want the exit code %d and no second promotion", name, r, s.Calls, c.code)
-		}
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			s.Ctl("service create --name ping --replicas 3 alpine")
+			s.Ctl("service update --canary 1 --env-add V=2 ping")
+			s.Ctl("service " + c.first + " --detach ping")
+			s.ForgetCalls()
+			r := s.RunLine("service promote --detach " + c.flags + " ping")
+			if r.Code != c.code || r.Code == 0 && slices.Contains(s.Calls(), "PromoteService") {
+				t.Errorf("%s: got %v after %q, want the exit code %d and no second promotion", name, r, s.Calls(), c.code)
+			}
+		})
 	}
 }
 
@@ -57,28 +58,30 @@ services:
 
 func TestACanaryMeetsNoHealthyDependencyBeforeItsPromotion(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", canaryFile)
-	wantInOrder(t, s.run("deploy", "shop").Err, "4 out of 4 services")
-	s.write("shop.yml", strings.ReplaceAll(canaryFile, `:1"`, `:2"`))
-	wantInOrder(t, s.run("diff", "shop").Out, "~ update: all tasks -> 1 until the promotion")
-	check(t, s.run("deploy", "shop"), 0, "Updating service shop_api\nUpdating service shop_log\n", "service shop_web is not deployed, because it depends on shop_api")
-	check(t, s.run("deploy", "shop"), 0, "", "service shop_www is not deployed, because it depends on shop_api")
-	check(t, clitest.Run(t, s.swarm, "service", "promote", "shop_api"), 0, "shop_api\n", "converged")
-	check(t, s.run("deploy", "shop"), 0, "Updating service shop_web\nUpdating service shop_www\n", "4 out of 4 services")
+	inShop(t, func(s shop) {
+		s.write("shop.yml", canaryFile)
+		wantInOrder(s.T, s.run("deploy", "shop").Err, "4 out of 4 services")
+		s.write("shop.yml", strings.ReplaceAll(canaryFile, `:1"`, `:2"`))
+		wantInOrder(s.T, s.run("diff", "shop").Out, "~ update: all tasks -> 1 until the promotion")
+		check(t, s.run("deploy", "shop"), 0, "Updating service shop_api\nUpdating service shop_log\n", "service shop_web is not deployed, because it depends on shop_api")
+		check(t, s.run("deploy", "shop"), 0, "", "service shop_www is not deployed, because it depends on shop_api")
+		check(t, s.RunLine("service promote shop_api"), 0, "shop_api\n", "converged")
+		check(t, s.run("deploy", "shop"), 0, "Updating service shop_web\nUpdating service shop_www\n", "4 out of 4 services")
+	})
 }
 
 func TestNoServiceIsPrunedWhileAnOldVersionWaitsForAPromotion(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", canaryFile+"  cache: {image: cache, deploy: *quick}\n")
-	wantInOrder(t, s.run("deploy", "shop").Err, "5 out of 5 services")
-	s.write("shop.yml", strings.ReplaceAll(canaryFile, "api:1", "api:2"))
-	const stays = "service shop_cache is not removed, because shop_api has a canary"
-	check(t, s.run("deploy", "--prune", "shop"), 0, "Updating service shop_api\n", stays)
-	check(t, s.run("deploy", "--prune", "shop"), 0, "", stays)
-	check(t, clitest.Run(t, s.swarm, "service", "promote", "shop_api"), 0, "shop_api\n", "converged")
-	check(t, s.run("deploy", "--prune", "shop"), 0, "Removing service shop_cache\n", "4 out of 4 services")
+	inShop(t, func(s shop) {
+		s.write("shop.yml", canaryFile+"  cache: {image: cache, deploy: *quick}\n")
+		wantInOrder(s.T, s.run("deploy", "shop").Err, "5 out of 5 services")
+		s.write("shop.yml", strings.ReplaceAll(canaryFile, "api:1", "api:2"))
+		const stays = "service shop_cache is not removed, because shop_api has a canary"
+		check(t, s.run("deploy", "--prune", "shop"), 0, "Updating service shop_api\n", stays)
+		check(t, s.run("deploy", "--prune", "shop"), 0, "", stays)
+		check(t, s.RunLine("service promote shop_api"), 0, "shop_api\n", "converged")
+		check(t, s.run("deploy", "--prune", "shop"), 0, "Removing service shop_cache\n", "4 out of 4 services")
+	})
 }
 
 func TestAnExtensionInTheWrongPlaceIsNotIgnored(t *testing.T) {
@@ -88,15 +91,17 @@ func TestAnExtensionInTheWrongPlaceIsNotIgnored(t *testing.T) {
 		"web.deploy.update_config.x-skep": "deploy: {update_config: {x-skep: {canary: 1}}}",
 		"web.healthcheck.x-skep":          "healthcheck: {x-skep: {health-tcp: 80}}",
 	} {
-		s := newStackTest(t)
-		s.write("shop.yml", "services: {web: {image: web, "+text+"}}")
-		check(t, s.run("deploy", "--detach", "shop"), 1, "", path)
+		inShop(t, func(s shop) {
+			s.write("shop.yml", "services: {web: {image: web, "+text+"}}")
+			check(t, s.run("deploy", "--detach", "shop"), 1, "", path)
+		})
 	}
 }
 
 func TestAServiceKeepsTheExtensionKeysOfTheOneThatItExtends(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", "services: {a: {image: db, x-skep: {exclusive: true}}, b: {extends: a, x-skep: {canary: 1}}}")
-	wantInOrder(t, s.run("diff", "shop").Out, "service shop_b", "x-skep.exclusive")
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {a: {image: db, x-skep: {exclusive: true}}, b: {extends: a, x-skep: {canary: 1}}}")
+		wantInOrder(s.T, s.run("diff", "shop").Out, "service shop_b", "x-skep.exclusive")
+	})
 }

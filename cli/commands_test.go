@@ -13,11 +13,13 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/testenv"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
@@ -38,114 +40,116 @@ func check(t *testing.T, r clitest.Result, code int, out string, stderr ...strin
 
 func TestUnknownOutcomeIsRetried(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Fail["CreateService"] = []error{
-		rpc.Refuse(rpc.Errorf(errdefs.ErrUnknown, "leadership was lost"), "", &rpcv1.Unknown{}),
-		rpc.Errorf(errdefs.ErrUnavailable, "election in progress"),
-	}
-	check(t, clitest.Run(t, s, "service", "create", "--name", "web", "-d", "--no-resolve-image", "alpine"), 0, "\n")
-	if len(s.Services) != 1 || len(s.Calls) != 4 {
-		t.Errorf("got %d services after calls %v, want 1 after the read of the level and 3 attempts", len(s.Services), s.Calls)
-	}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		lost := []error{rpc.Refuse(rpc.Errorf(errdefs.ErrUnknown, "leadership was lost"), "", &rpcv1.Unknown{}), rpc.Errorf(errdefs.ErrUnavailable, "election in progress")}
+		clitest.OnAnswer(s, func(*controlv1.CreateServiceResponse) (err error) {
+			if len(lost) > 0 {
+				err, lost = lost[0], lost[1:]
+			}
+			return err
+		})
+		created := s.Ctl("service create -d alpine")
+		if got, attempts := s.Ctl("service ls -q"), len(clitest.Requests[*controlv1.CreateServiceRequest](s)); got != created[:12]+"\n" || attempts != 3 {
+			t.Errorf("got the services %q after %d attempts, want only %q after 3", got, attempts, created)
+		}
+	})
 }
 
 func TestRefusalIsNotRetried(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Fail["CreateService"] = []error{rpc.RefuseNoLeader([]string{"dev02 (192.0.2.2:2377)"}, 2, 1)}
-	check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", "alpine"), 1, "",
-		"ctl: The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.\n",
-		"ctl: hint: unreachable managers: dev02 (192.0.2.2:2377); 1 of the 2 needed answer\n")
-	if len(s.Calls) != 2 {
-		t.Errorf("calls %v, want the read of the level and one attempt", s.Calls)
-	}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Fail("CreateService", rpc.RefuseNoLeader([]string{"dev02 (192.0.2.2:2377)"}, 2, 1))
+		check(t, s.RunLine("service create -d --no-resolve-image alpine"), 1, "",
+			"ctl: The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.\n",
+			"ctl: hint: unreachable managers: dev02 (192.0.2.2:2377); 1 of the 2 needed answer\n")
+		if len(s.Calls()) != 2 {
+			t.Errorf("calls %v, want the read of the level and one attempt", s.Calls())
+		}
+	})
 }
 
 func TestConflictingServiceUpdateIsRetried(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
-	s.Fail["UpdateService"] = []error{rpc.Errorf(errdefs.ErrAborted, "update out of sequence"), rpc.Errorf(errdefs.ErrAborted, "update out of sequence")}
-	check(t, clitest.Run(t, s, "service", "scale", "-d", "ping=5"), 0, "ping scaled to 5\n")
-	if got := s.Services[0].GetService().GetSpec().GetReplicated().GetReplicas(); got != 5 {
-		t.Errorf("%d replicas, want 5", got)
-	}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.OneWeb(nil)
+		s.Fail("UpdateService", rpc.Errorf(errdefs.ErrAborted, "update out of sequence"), rpc.Errorf(errdefs.ErrAborted, "update out of sequence"))
+		check(t, s.RunLine("service scale -d web=5"), 0, "web scaled to 5\n")
+		if got := s.View("web").GetService().GetSpec().GetReplicated().GetReplicas(); got != 5 {
+			t.Errorf("%d replicas, want 5", got)
+		}
+	})
 }
 
 func TestConflictingClusterUpdateIsRetried(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Cluster.Cluster.Spec.CertExpiry = int64(48 * time.Hour)
-	s.Fail["UpdateCluster"] = []error{rpc.Errorf(errdefs.ErrAborted, "update out of sequence"), rpc.Errorf(errdefs.ErrAborted, "update out of sequence")}
-	check(t, clitest.Run(t, s, "swarm", "update", "--dead-manager-removal", "10m"), 0, "Swarm updated.\n")
-	spec := s.Cluster.GetCluster().GetSpec()
-	if spec.GetDeadManagerRemoval() != int64(10*time.Minute) || spec.GetCertExpiry() != int64(48*time.Hour) {
-		t.Errorf("got settings %v, want the new setting and the existing one", spec)
-	}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Ctl("swarm update --cert-expiry 48h")
+		s.Fail("UpdateCluster", rpc.Errorf(errdefs.ErrAborted, "update out of sequence"), rpc.Errorf(errdefs.ErrAborted, "update out of sequence"))
+		check(t, s.RunLine("swarm update --dead-manager-removal 10m"), 0, "Swarm updated.\n")
+		spec := s.Snapshot().Cluster().GetSpec()
+		if spec.GetDeadManagerRemoval() != int64(10*time.Minute) || spec.GetCertExpiry() != int64(48*time.Hour) {
+			t.Errorf("got settings %v, want the new setting and the existing one", spec)
+		}
+	})
 }
 
 func TestInspectShowsReasonOfDemotion(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Nodes[3].Node.RoleReason = "removed from the managers after it had been unreachable for 10m0s"
-	check(t, clitest.Run(t, s, "node", "inspect", "--pretty", "dev10"), 0,
-		"Role:                   worker (removed from the managers after it had been unreachable for 10m0s)\n")
-	check(t, clitest.Run(t, s, "node", "inspect", "-f", "{{.RoleReason}}", "dev10"), 0, "removed from the managers")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		n := proto.CloneOf(s.Snapshot().Node(swarmtest.Num(3)))
+		n.RoleReason = "removed from the managers after it had been unreachable for 10m0s"
+		s.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+		check(t, s.RunLine("node inspect --pretty dev03"), 0,
+			"Role:                   worker (removed from the managers after it had been unreachable for 10m0s)\n")
+		check(t, s.RunLine("node inspect -f {{.RoleReason}} dev03"), 0, "removed from the managers")
+	})
 }
 
 func TestTimeoutErrorNamesTheOperation(t *testing.T) {
-	testenv.Slow(t)
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.KeepPending = true
-	r := clitest.Run(t, s, "service", "create", "--name", "web", "--replicas", "2", "--no-resolve-image", "--timeout", "10s", "alpine") // a busy machine needs seconds for the creation
-	check(t, r, 1, "\n", "ctl: gave up after 10s waiting for service web to converge: 0 of 2 tasks run\n",
-		`ctl: hint: the operation continues in the background; "ctl service ps web" shows its progress`)
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		check(t, s.RunLine("service create --name web --replicas 2 --timeout 10s alpine hang"), 1, "\n", "ctl: gave up after 10s waiting for service web to converge: 0 of 2 tasks run\n",
+			`ctl: hint: the operation continues in the background; "ctl service ps web" shows its progress`)
+	})
 }
 
 func TestInterruptDoesNotStopTheOperation(t *testing.T) {
 	t.Parallel()
-	ctx, interrupt := context.WithCancel(t.Context())
-	s := clitest.ThreeManagers()
-	s.KeepPending = true
-	time.AfterFunc(0, func() {
-		for { // the watch is open once the service exists
-			waiting := false
-			s.Edit(func(s *clitest.Swarm) { waiting = len(s.Calls) > 2 })
-			if waiting {
-				interrupt()
-				return
-			}
-		}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		ctx, interrupt := context.WithCancel(s.Context())
+		time.AfterFunc(clitest.StepTime, interrupt)
+		r := s.RunIn(ctx, iostreams.Streams{}, "service", "create", "--name", "web", "alpine")
+		check(t, r, 1, "\n", "ctl: interrupted while waiting for service web to converge", "continues in the background")
+		s.Await("a running task", func() bool { return s.View("web").GetRunning() == 1 })
 	})
-	r := clitest.RunIn(t, ctx, s, iostreams.Streams{}, "service", "create", "--name", "web", "--no-resolve-image", "alpine")
-	check(t, r, 1, "\n", "ctl: interrupted while waiting for service web to converge", "continues in the background")
 }
 
 func TestPromoteWaitsForVoter(t *testing.T) {
-	testenv.Slow(t)
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.LearnerPolls = 3 // reads before the new manager has its vote
-	check(t, clitest.Run(t, s, "node", "promote", "dev10"), 0, "Node dev10 promoted to a manager in the swarm.\n")
-	if s.LearnerPolls != 0 {
-		t.Errorf("promote returned %d polls before the node is a voter", s.LearnerPolls)
-	}
-	s.LearnerPolls = 1 << 30
-	check(t, clitest.Run(t, s, "node", "demote", "dev10"), 0, "Manager dev10 demoted in the swarm.\n")
-	r := clitest.Run(t, s, "node", "promote", "dev10", "--timeout", "5s")
-	check(t, r, 1, "", "ctl: gave up after 5s waiting for node dev10 to become a manager\n",
-		`ctl: hint: the operation continues in the background; "ctl node ls" shows its progress`)
-	// A second request waits again, because the role may be requested but not reached.
-	check(t, clitest.Run(t, s, "node", "promote", "dev10", "--timeout", "5s"), 1, "", "ctl: gave up after 5s waiting for node dev10 to become a manager\n")
-	check(t, clitest.Run(t, s, "node", "promote", "dev10", "--detach"), 0, "Node dev10 is already being promoted.\n")
-	if out := clitest.Run(t, s, "node", "ls").Out; !strings.Contains(out, "Learning") {
-		t.Errorf("got this list for a manager without a vote, want the status Learning:\n%s", out)
-	}
-	s.LearnerPolls = 2
-	check(t, clitest.Run(t, s, "node", "promote", "dev10"), 0, "Node dev10 promoted to a manager in the swarm.\n")
-	check(t, clitest.Run(t, s, "node", "promote", "dev10"), 0, "Node dev10 is already a manager.\n")
-	check(t, clitest.Run(t, s, "node", "demote", "--detach", "dev10"), 0, "Manager dev10 is being demoted.\n")
-	check(t, clitest.Run(t, s, "node", "promote", "--detach", "dev10"), 0, "Node dev10 is being promoted.\n")
+	clitest.InSwarm(t, clitest.Config{Managers: 2}, func(s *clitest.Swarm) {
+		// The node is a member without a vote, as while it receives the log.
+		setVote := func(votes bool) {
+			s.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 3, Node: swarmtest.Num(3).Bytes(), Address: "192.0.2.3:2377", Voter: votes, FeatureLevel: featurelevel.Seventh}}})
+		}
+		check(t, s.RunLine("node promote --detach dev03"), 0, "Node dev03 is being promoted.\n")
+		n := proto.CloneOf(s.Snapshot().Node(swarmtest.Num(3)))
+		n.Role = modelv1.Role_ROLE_MANAGER
+		s.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+		setVote(false)
+		s.Want("node promote dev03 --timeout 5s", 1, "ctl: gave up after 5s waiting for node dev03 to become a manager\n",
+			`ctl: hint: the operation continues in the background; "ctl node ls" shows its progress`)
+		check(t, s.RunLine("node promote dev03 --detach"), 0, "Node dev03 is already being promoted.\n")
+		check(t, s.RunLine("node ls"), 0, "Learning")
+		time.AfterFunc(3*time.Second, func() { setVote(true) })
+		r := s.RunLine("node promote dev03")
+		if check(t, r, 0, "Node dev03 promoted to a manager in the swarm.\n"); r.Took < 3*time.Second {
+			t.Errorf("want a wait for the vote, got %v", r)
+		}
+		check(t, s.RunLine("node promote dev03"), 0, "Node dev03 is already a manager.\n")
+		check(t, s.RunLine("node demote dev03"), 0, "Manager dev03 demoted in the swarm.\n")
+		check(t, s.RunLine("node promote dev03"), 0, "Node dev03 promoted to a manager in the swarm.\n")
+		check(t, s.RunLine("node demote --detach dev03"), 0, "Manager dev03 is being demoted.\n")
+	})
 }
 
 // TestDemoteThroughDemotedManager checks that the error names the result for
@@ -173,114 +177,95 @@ func TestDemoteThroughDemotedManager(t *testing.T) {
 			"ctl: hint: run \"ctl node demote dev02\" on a manager (addresses: 192.0.2.2:2377)\n"}, 2},
 		{"another node, with a lost response", nil, []error{lost, stranger}, []string{"demote", "dev02"}, 1, "", []string{
 			"ctl: cannot tell whether node dev02 was demoted: this node is no longer a manager\n"}, 2},
-		{"a promotion", []error{stranger}, nil, []string{"promote", "dev10"}, 1, "", []string{
-			"ctl: cannot tell whether node dev10 was promoted: this node is no longer a manager\n"}, 1},
+		{"a promotion", []error{stranger}, nil, []string{"promote", "dev04"}, 1, "", []string{
+			"ctl: cannot tell whether node dev04 was promoted: this node is no longer a manager\n"}, 1},
 	} {
-		s := clitest.ThreeManagers()
-		s.Follower, s.LearnerPolls, s.DemotionPolls = true, 2, 2
-		s.Fail["GetNode"], s.Fail["UpdateNode"] = tt.get, tt.update
-		check(t, clitest.Run(t, s, append([]string{"node"}, tt.args...)...), tt.code, tt.out, tt.stderr...)
-		updates := 0
-		for _, c := range s.Calls {
-			if c == "UpdateNode" {
-				updates++
+		clitest.InSwarm(t, clitest.Config{Managers: 3, Nodes: 4}, func(s *clitest.Swarm) {
+			s.Fail("GetNode", tt.get...)
+			s.Fail("UpdateNode", tt.update...)
+			check(t, s.RunArgs(append([]string{"node"}, tt.args...)...), tt.code, tt.out, tt.stderr...)
+			updates := len(clitest.Requests[*controlv1.UpdateNodeRequest](s))
+			if updates != tt.updates {
+				t.Errorf("%s: got %d calls of UpdateNode, want %d", tt.name, updates, tt.updates)
 			}
-		}
-		if updates != tt.updates {
-			t.Errorf("%s: got %d calls of UpdateNode, want %d", tt.name, updates, tt.updates)
-		}
+		})
 	}
 }
 
 func TestNextHostIsTried(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	socket, stop, err := s.Listen()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stop()
-	r := clitest.Run(t, nil, "--host", "unix:///nonexistent/ctl.sock,unix://"+socket, "node", "ls", "-q")
-	check(t, r, 0, "aafxassx3u1qhkhg9y96rbf1b\n")
-	r = clitest.Run(t, nil, "--host", "unix:///nonexistent/a.sock,unix:///nonexistent/b.sock", "node", "ls")
+	socket := clitest.InRealTime(t, clitest.Config{}).Listen()
+	r := clitest.RunWithoutDaemon(t, iostreams.Streams{}, "--host", "unix:///nonexistent/ctl.sock,unix://"+socket, "node", "ls", "-q")
+	check(t, r, 0, swarmtest.Num(1).String()+"\n")
+	r = clitest.RunWithoutDaemon(t, iostreams.Streams{}, "--host", "unix:///nonexistent/a.sock,unix:///nonexistent/b.sock", "node", "ls")
 	check(t, r, 3, "", "/nonexistent/a.sock", "/nonexistent/b.sock")
 }
 
 func TestJoinTokenFromStandardInput(t *testing.T) {
 	t.Parallel()
-	r := clitest.RunIn(t, t.Context(), clitest.ThreeManagers(), iostreams.Streams{In: strings.NewReader(clitest.ManagerToken + "\n")},
-		"swarm", "join", "--token-file", "-", "192.0.2.1")
-	check(t, r, 0, "This node joined a swarm as a manager.\n")
-	r = clitest.RunIn(t, t.Context(), clitest.ThreeManagers(), iostreams.Streams{In: strings.NewReader("SWMTKN-1-secret")},
-		"swarm", "join", "--token-file", "-", "192.0.2.1")
-	check(t, r, 2, "", "ctl: swarm join: token: want 4 parts")
-	if strings.Contains(r.Err, "secret") {
-		t.Errorf("the error contains the token: %s", r.Err)
-	}
-	file := filepath.Join(t.TempDir(), "empty")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	check(t, clitest.Run(t, clitest.ThreeManagers(), "swarm", "join", "--token-file", file, "192.0.2.1"), 2, "", "ctl: swarm join: "+file+": token: want 4 parts")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		r := s.RunLine("swarm join --token-file - 192.0.2.1 <" + clitest.ManagerToken + "\n")
+		check(t, r, 0, "This node joined a swarm as a manager.\n")
+		r = s.RunLine("swarm join --token-file - 192.0.2.1 <SWMTKN-1-secret")
+		check(t, r, 2, "", "ctl: swarm join: token: want 4 parts")
+		if strings.Contains(r.Err, "secret") {
+			t.Errorf("the error contains the token: %s", r.Err)
+		}
+		file := fileWith(t, "")
+		check(t, s.RunArgs("swarm", "join", "--token-file", file, "192.0.2.1"), 2, "", "ctl: swarm join: "+file+": token: want 4 parts")
+	})
 }
 
 func TestProgressIsDrawnOnATerminal(t *testing.T) {
 	t.Parallel()
-	streams := iostreams.Streams{Terminal: func() (int, bool) { return 80, true }}
-	r := clitest.RunIn(t, t.Context(), clitest.ThreeManagers(), streams, "service", "create", "--name", "web", "--update-monitor", "0s", "alpine")
-	check(t, r, 0, "\n", "1/1: running   [==================================================>]\n", "verify: Service converged\n")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		streams := iostreams.Streams{Terminal: func() (int, bool) { return 80, true }}
+		r := s.RunIn(s.Context(), streams, "service", "create", "--name", "web", "--update-monitor", "0s", "alpine")
+		check(t, r, 0, "\n", "1/1: running   [==================================================>]\n", "verify: Service converged\n")
+	})
 }
 
 func TestInfoWarnsOfTwoManagers(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Cluster.Managers = 2
-	check(t, clitest.Run(t, s, "info"), 0, " Managers: 2\n", "ctl: warning: this swarm has two managers")
+	clitest.InSwarm(t, clitest.Config{Managers: 2}, func(s *clitest.Swarm) {
+		check(t, s.RunLine("info"), 0, " Managers: 2\n", "ctl: warning: this swarm has two managers")
+	})
 }
 
 func TestInfoWithoutQuorumShowsLocalState(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Fail["GetCluster"] = []error{rpc.RefuseNoLeader(nil, 2, 1)}
-	r := clitest.Run(t, s, "info")
-	check(t, r, 0, " Error: The swarm does not have a leader.")
-	check(t, r, 0, " Is Manager: true\n ClusterID: ")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Fail("GetCluster", rpc.RefuseNoLeader(nil, 2, 1))
+		r := s.RunLine("info")
+		check(t, r, 0, " Error: The swarm does not have a leader.")
+		check(t, r, 0, " Is Manager: true\n ClusterID: ")
+	})
 }
 
 // TestInfoWithoutQuorumDoesNotWait checks that info does not query the cluster
 // through a manager that reports no quorum.
 func TestInfoWithoutQuorumDoesNotWait(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Isolated, s.Daemon.OutOfContact = true, true
-	r := clitest.Run(t, s, "info")
-	check(t, r, 0, " Error: The swarm does not have a leader.", "stale: the last state that this manager received; it lost contact with the quorum about a minute ago")
-	check(t, r, 0, " Nodes: 4\n")
-	check(t, r, 0, " Quorum Contact: false\n")
-	s.Daemon.OutOfContact = false // the manager has not noticed the loss yet
-	check(t, clitest.Run(t, s, "info"), 0, " Error: The swarm does not have a leader.")
+	clitest.InSwarm(t, clitest.Config{Managers: 3, Nodes: 4}, func(s *clitest.Swarm) {
+		s.Isolate(true)
+		s.Daemon.State.OutOfContact = true
+		r := s.RunLine("info")
+		check(t, r, 0, " Error: The swarm does not have a leader.", "stale: the last state that this manager received; it lost contact with the quorum about a minute ago")
+		check(t, r, 0, " Nodes: 4\n")
+		check(t, r, 0, " Quorum Contact: false\n")
+		s.Daemon.State.OutOfContact = false // the manager has not noticed the loss yet
+		check(t, s.RunLine("info"), 0, " Error: The swarm does not have a leader.")
+	})
 }
 
 func TestPendingTaskShowsReason(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.KeepPending = true
-	s.Add(&modelv1.ServiceSpec{Name: "web", Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}},
-		&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine"}})
-	s.Edit(func(s *clitest.Swarm) {
-		edit(s.Tasks, func(t *controlv1.TaskView) {
-			t.Task.Reason, t.Task.Node, t.NodeName = "no suitable node (4 do not meet a constraint)", nil, ""
-		})
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		const reason = "no suitable node among 3 (3 do not satisfy node.labels.gpu==yes)"
+		s.Ctl("service create -d --name web --constraint node.labels.gpu==yes alpine")
+		check(t, s.RunLine("service scale web=1 --timeout 5s"), 1, "web scaled to 1\n", "0 of 1 tasks run; 1/1: "+reason+"\n")
+		check(t, s.RunLine("service ps --no-trunc web"), 0, `"`+reason+`"`)
 	})
-	check(t, clitest.Run(t, s, "service", "ps", "--no-trunc", "web"), 0, `"no suitable node (4 do not meet a constraint)"`)
-	r := clitest.Run(t, s, "service", "scale", "web=1", "--timeout", "5s")
-	check(t, r, 1, "web scaled to 1\n", "0 of 1 tasks run; 1/1: no suitable node (4 do not meet a constraint)\n")
-}
-
-func edit(tasks []*controlv1.TaskView, change func(*controlv1.TaskView)) {
-	for _, t := range tasks {
-		change(t)
-	}
 }
 
 // The test sets DOCKER_CONFIG in the environment, so it cannot run in parallel.
@@ -290,40 +275,49 @@ func TestRegistryCredentialsAreSentOnRequest(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(os.Getenv("DOCKER_CONFIG"), "config.json"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := clitest.ThreeManagers()
-	for _, step := range []struct{ line, want string }{
-		{"create -d --name web --with-registry-auth r.test/app sh -c --with-registry-auth", "r.test bee honey"},
-		{"update -d --image r.test/app:2 web", "  "},
-		{"update -d --label-add a=b --with-registry-auth web", "r.test bee honey"},
-		{"update -d --image s.test/app --with-registry-auth web", "s.test wasp sting"},
-		{"update -d --rollback --with-registry-auth web", "r.test bee honey"},
-		{"rollback -d web", "  "},
-		{"create -d --name other --with-registry-auth t.test/app", "  "},
-	} {
-		s.ResolveAuth = nil
-		r := clitest.Run(t, s, append([]string{"service"}, strings.Fields(step.line)...)...)
-		if asked := slices.Contains(strings.Fields(step.line), "--image") || strings.HasPrefix(step.line, "create"); asked && !proto.Equal(s.ResolveAuth, s.Auth) {
-			t.Errorf("%s: the image was resolved with the credentials of %q, want those of %q", step.line, s.ResolveAuth.GetUsername(), s.Auth.GetUsername())
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		for _, step := range []struct{ line, want string }{
+			{"create -d --name web --with-registry-auth r.test/app sh -c --with-registry-auth", "r.test bee honey"},
+			{"update -d --image r.test/app:2 web", "  "},
+			{"update -d --label-add a=b --with-registry-auth web", "r.test bee honey"},
+			{"update -d --image s.test/app --with-registry-auth web", "s.test wasp sting"},
+			{"update -d --rollback --with-registry-auth web", "r.test bee honey"},
+			{"rollback -d web", "  "},
+			{"create -d --name other --with-registry-auth t.test/app", "  "},
+		} {
+			s.ForgetCalls()
+			r := s.RunLine("service " + step.line)
+			var sent *modelv1.RegistryAuth
+			for _, q := range clitest.Requests[*controlv1.CreateServiceRequest](s) {
+				sent = q.GetRegistryAuth()
+			}
+			for _, q := range clitest.Requests[*controlv1.UpdateServiceRequest](s) {
+				sent = q.GetRegistryAuth()
+			}
+			questions := clitest.Requests[*controlv1.ResolveImageRequest](s)
+			if asked := slices.Contains(strings.Fields(step.line), "--image") || strings.HasPrefix(step.line, "create"); asked && !proto.Equal(questions[0].GetRegistryAuth(), sent) {
+				t.Errorf("%s: the image was resolved with the credentials of %q, want those of %q", step.line, questions[0].GetRegistryAuth().GetUsername(), sent.GetUsername())
+			}
+			if got := sent.GetRegistry() + " " + sent.GetUsername() + " " + string(sent.GetPassword()); got != step.want || r.Code != 0 {
+				t.Errorf("%s: sent %q (exit %d, %s), want %q", step.line, got, r.Code, r.Err, step.want)
+			}
+			if said := strings.Contains(r.Err, "no credentials for t.test"); said != strings.Contains(step.line, "t.test") || strings.Contains(r.Out+r.Err, "honey") {
+				t.Errorf("%s: got stderr %q", step.line, r.Err)
+			}
 		}
-		if got := s.Auth.GetRegistry() + " " + s.Auth.GetUsername() + " " + string(s.Auth.GetPassword()); got != step.want || r.Code != 0 {
-			t.Errorf("%s: sent %q (exit %d, %s), want %q", step.line, got, r.Code, r.Err, step.want)
-		}
-		if said := strings.Contains(r.Err, "no credentials for t.test"); said != strings.Contains(step.line, "t.test") || strings.Contains(r.Out+r.Err, "honey") {
-			t.Errorf("%s: got stderr %q", step.line, r.Err)
-		}
-	}
+	})
 }
 
 func TestUnreachableManagersShowSince(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	gone := clitest.Ago(3 * time.Minute)
-	s.Daemon.UnreachableManagers, s.Daemon.UnreachableSince = []string{"dev02 (192.0.2.2:2377)"}, []int64{gone}
-	check(t, clitest.Run(t, s, "info"), 0, "  dev02 (192.0.2.2:2377) since 2026-03-01 11:57:00 +0000 UTC\n")
-	check(t, clitest.Run(t, s, "info", "--format", "json"), 0, `"UnreachableSince":["2026-03-01T11:57:00Z"]`)
-	n := s.Nodes[1]
-	n.Manager.UnreachableSince, n.Node.Status.LostSince, n.Node.Status.Message = gone, gone, "no heartbeat"
-	n.Node.Status.State = modelv1.NodeState_NODE_STATE_DOWN
-	check(t, clitest.Run(t, s, "node", "inspect", "--pretty", "dev02"), 0, "no heartbeat\n Unreachable since:")
-	check(t, clitest.Run(t, s, "node", "inspect", "dev02"), 0, `"UnreachableSince": "2026-03-01T11:57:00Z"`)
+	clitest.InSwarm(t, clitest.Config{Managers: 3}, func(s *clitest.Swarm) {
+		gone := clitest.Epoch.Add(-3 * time.Minute).UnixNano()
+		s.Daemon.State.UnreachableManagers, s.Daemon.State.UnreachableSince = []string{"dev02 (192.0.2.2:2377)"}, []int64{gone}
+		check(t, s.RunLine("info"), 0, "  dev02 (192.0.2.2:2377) since 2026-03-01 11:57:00 +0000 UTC\n")
+		check(t, s.RunLine("info --format json"), 0, `"UnreachableSince":["2026-03-01T11:57:00Z"]`)
+		s.Group.Unreachable[2] = true
+		s.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: gone, Message: "no heartbeat"})
+		check(t, s.RunLine("node inspect --pretty dev02"), 0, "no heartbeat\n Unreachable since:")
+		check(t, s.RunLine("node inspect dev02"), 0, `"UnreachableSince": "`+time.Unix(0, s.Group.MissedSince(2)).UTC().Format(time.RFC3339Nano)+`"`)
+	})
 }

@@ -1,75 +1,73 @@
 package cli_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
-
-	clitest "github.com/skep-project/skep/cli/faketest"
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/cli/clitest"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// withPlatforms gives a swarm a registry with the images app:1 and app:2.
-func withPlatforms(s *clitest.Swarm) *clitest.Swarm {
-	s.Digests = map[string]string{"app:1": "sha256:" + strings.Repeat("1", 64), "app:2": "sha256:" + strings.Repeat("2", 64)}
-	s.Platforms = []string{"linux/arm64/v8", "linux/amd64"}
-	return s
+// push gives the image app:N the digest of the digit N, and the platforms.
+func push(s *clitest.Swarm, n string, platforms ...string) {
+	s.Registry.Push("app:"+n, clitest.Image{Digest: digestOf(n), Platforms: platforms})
 }
 
-func wantPlatforms(t *testing.T, s *clitest.Swarm, after, want string) {
-	t.Helper()
-	if got := strings.Join(s.Services[0].GetTemplate().GetPlacement().GetPlatforms(), " "); got != want {
-		t.Errorf("after %s the platforms are %q, want %q", after, got, want)
+func wantPlatforms(s *clitest.Swarm, service, after, want string) {
+	s.Helper()
+	if got := strings.Join(s.View(service).GetTemplate().GetPlacement().GetPlatforms(), " "); got != want {
+		s.Errorf("after %s the platforms are %q, want %q", after, got, want)
 	}
 }
 
 func TestAServiceGetsThePlatformsOfEachNewImage(t *testing.T) {
 	t.Parallel()
-	s := withPlatforms(clitest.ThreeManagers())
-	run := func(command, want string) {
-		t.Helper()
-		check(t, clitest.Run(t, s, strings.Fields("service "+command)...), 0, "")
-		wantPlatforms(t, s, command, want)
-	}
-	run("create -d --name web app:1", "linux/amd64 linux/arm64")
-	check(t, clitest.Run(t, s, "service", "inspect", "--pretty", "web"), 0, "linux/amd64, linux/arm64\n")
-	check(t, clitest.Run(t, s, "service", "inspect", "--format", "{{json .Spec.TaskTemplate.Placement.Platforms}}", "web"), 0,
-		`[{"Architecture":"amd64","OS":"linux"},{"Architecture":"arm64","OS":"linux"}]`)
-	s.Platforms = []string{"linux/riscv64"}
-	run("update -d --image app:1 web", "linux/amd64 linux/arm64")
-	run("update -d --image app:2 web", "linux/riscv64")
-	run("update -d --no-resolve-image --image app@"+s.Digests["app:1"]+" web", "")
-	run("update -d --image app@"+s.Digests["app:2"]+" web", "linux/riscv64")
-	s.Fail["ResolveImage"] = []error{rpc.Errorf(errdefs.ErrFailedPrecondition, "connection refused")}
-	run("update -d --image app:1 web", "")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		push(s, "1", "linux/arm64/v8", "linux/amd64")
+		run := func(command, want string) {
+			t.Helper()
+			s.Ctl("service " + command)
+			wantPlatforms(s, "web", command, want)
+		}
+		run("create -d --name web app:1", "linux/amd64 linux/arm64")
+		check(t, s.RunLine("service inspect --pretty web"), 0, "linux/amd64, linux/arm64\n")
+		check(t, s.RunArgs("service", "inspect", "--format", "{{json .Spec.TaskTemplate.Placement.Platforms}}", "web"), 0,
+			`[{"Architecture":"amd64","OS":"linux"},{"Architecture":"arm64","OS":"linux"}]`)
+		push(s, "1", "linux/riscv64")
+		push(s, "2", "linux/riscv64")
+		run("update -d --image app:1 web", "linux/amd64 linux/arm64")
+		run("update -d --image app:2 web", "linux/riscv64")
+		run("update -d --no-resolve-image --image app@"+digestOf("1")+" web", "")
+		run("update -d --image app@"+digestOf("2")+" web", "linux/riscv64")
+		s.Registry.Push("app:1", clitest.Image{Unreachable: true})
+		run("update -d --image app:1 web", "")
+	})
 }
 
 func TestPlatformsChangeNoUnchangedStack(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	withPlatforms(s.swarm)
-	platforms := s.swarm.Platforms
-	s.swarm.Platforms = nil
-	deploy := func(image, want string, args ...string) {
-		t.Helper()
-		s.write("shop.yml", "services: {web: {image: '"+image+"'}}")
-		check(t, s.run("deploy", append(args, "-d", "shop")...), 0, "")
-		wantPlatforms(t, s.swarm, "the deployment of "+image, want)
-	}
-	deployAgain := func(image, want string) {
-		t.Helper()
-		deploy(image, want)
-		s.wantNoChange()
-		if asked := slices.DeleteFunc(s.swarm.Calls, func(call string) bool { return call != "ResolveImage" }); len(asked) != 1 {
-			t.Errorf("%d questions for the registry, want only that for the digest", len(asked))
+	inShop(t, func(s shop) {
+		push(s.Swarm, "1")
+		deploy := func(image, want string, args ...string) {
+			t.Helper()
+			s.write("shop.yml", "services: {web: {image: '"+image+"'}}")
+			check(t, s.run("deploy", append(args, "-d", "shop")...), 0, "")
+			wantPlatforms(s.Swarm, "shop_web", "the deployment of "+image, want)
 		}
-	}
-	deploy("app:1", "")
-	s.swarm.Platforms = platforms
-	deployAgain("app:1", "")
-	deploy("app:2", "linux/amd64 linux/arm64")
-	deployAgain("app:2", "linux/amd64 linux/arm64")
-	deploy("app@"+s.swarm.Digests["app:1"], "", "--resolve-image", "never")
+		deployAgain := func(image, want string) {
+			t.Helper()
+			deploy(image, want)
+			s.wantNoChange()
+			if asked := clitest.Requests[*controlv1.ResolveImageRequest](s.Swarm); len(asked) != 1 {
+				t.Errorf("%d questions for the registry, want only that for the digest", len(asked))
+			}
+		}
+		deploy("app:1", "")
+		push(s.Swarm, "1", "linux/arm64/v8", "linux/amd64")
+		push(s.Swarm, "2", "linux/arm64/v8", "linux/amd64")
+		deployAgain("app:1", "")
+		deploy("app:2", "linux/amd64 linux/arm64")
+		deployAgain("app:2", "linux/amd64 linux/arm64")
+		deploy("app@"+digestOf("1"), "", "--resolve-image", "never")
+	})
 }

@@ -1,26 +1,27 @@
 package cli_test
 
 import (
-	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 )
 
-func TestRegistryAuthRmSendsEmptyCredentials(t *testing.T) {
+func TestRegistryAuthRmRemovesTheStoredCredentials(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	if r := clitest.Run(t, s, "service", "create", "-d", "--name", "web", "r.test/app"); r.Code != 0 || s.Auth != nil {
-		t.Fatalf("create: exit %d, %s, credentials %v; want none", r.Code, r.Err, s.Auth)
-	}
-	if r := clitest.Run(t, s, "service", "update", "-d", "--registry-auth-rm", "web"); r.Code != 0 || s.Auth == nil || proto.Size(s.Auth) > 0 {
-		t.Errorf("update: exit %d, %s, credentials %v; want empty ones", r.Code, r.Err, s.Auth)
-	}
-	r := clitest.Run(t, s, "service", "update", "-d", "--registry-auth-rm", "--with-registry-auth", "web")
-	if r.Code != iostreams.ExitUsage || !strings.Contains(r.Err, "cannot be used with --with-registry-auth") {
-		t.Errorf("both flags: exit %d, %s; want a usage error", r.Code, r.Err)
-	}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Ctl("service create -d --name web app")
+		giveLogin(s, "web")
+		for _, step := range []struct {
+			flag   string
+			logins int
+		}{{"--label-add a=b", 1}, {"--registry-auth-rm", 0}} {
+			s.Ctl("service update -d " + step.flag + " web")
+			if got := len(s.Snapshot().Service(swarmtest.ID(s.View("web").GetService().GetId())).GetRegistryAuths()); got != step.logins {
+				t.Errorf("after %s the service has %d logins, want %d", step.flag, got, step.logins)
+			}
+		}
+		s.Want("service update -d --registry-auth-rm --with-registry-auth web", iostreams.ExitUsage, "cannot be used with --with-registry-auth")
+	})
 }

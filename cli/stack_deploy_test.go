@@ -7,9 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const shopFile = `services:
@@ -28,22 +27,25 @@ secrets: {key: {file: ./key}}
 configs: {page: {content: hello}}
 `
 
-// A stackTest is a directory with a stack file, and a swarm.
-type stackTest struct {
-	*testing.T
-	dir   string
-	swarm *clitest.Swarm
+// A shop is a swarm, and a directory with the stack file shop.yml.
+type shop struct {
+	*clitest.Swarm
+	dir string
 }
 
-func newStackTest(t *testing.T) stackTest {
+func inShop(t *testing.T, test func(shop)) {
 	t.Helper()
-	s := stackTest{t, t.TempDir(), clitest.ThreeManagers().AddNetworks()}
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) { test(newShop(s)) })
+}
+
+func newShop(swarm *clitest.Swarm) shop {
+	s := shop{swarm, swarm.TempDir()}
 	s.write("key", "hunter2")
 	s.write("shop.yml", shopFile)
 	return s
 }
 
-func (s stackTest) write(name, text string) {
+func (s shop) write(name, text string) {
 	s.Helper()
 	if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600); err != nil {
 		s.Fatal(err)
@@ -51,63 +53,70 @@ func (s stackTest) write(name, text string) {
 }
 
 // run runs "ctl stack COMMAND -c shop.yml" with more arguments. The error output has no directory.
-func (s stackTest) run(command string, args ...string) clitest.Result {
+func (s shop) run(command string, args ...string) clitest.Result {
 	s.Helper()
-	s.swarm.Calls = nil
-	r := clitest.RunIn(s, s.Context(), s.swarm, iostreams.Streams{Environ: func() []string { return []string{"TAG=2"} }},
+	s.ForgetCalls()
+	r := s.RunIn(s.Context(), iostreams.Streams{Environ: func() []string { return []string{"TAG=2"} }},
 		slices.Concat([]string{"stack", command, "-c", filepath.Join(s.dir, "shop.yml")}, args)...)
 	r.Err = strings.ReplaceAll(r.Err, s.dir+"/", "")
 	return r
 }
 
 // wantNoChange checks that the last command has changed nothing.
-func (s stackTest) wantNoChange() {
+func (s shop) wantNoChange() {
 	s.Helper()
-	for _, call := range s.swarm.Calls {
+	for _, call := range s.Calls() {
 		if strings.HasPrefix(call, "Create") || strings.HasPrefix(call, "Remove") || call == "UpdateService" || call == "UpdateConfig" {
 			s.Errorf("the command called %s", call)
 		}
 	}
 }
 
+// imageOf returns the image of a service.
+func imageOf(s *clitest.Swarm, service string) string {
+	return s.View(service).GetTemplate().GetContainer().GetImage()
+}
+
 func TestASecondDeploymentChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	check(t, s.run("deploy", "shop"), 0, "Creating network shop_default\nCreating secret shop_key\nCreating config shop_page\nCreating service shop_db\nCreating service shop_web\n",
-		"overall progress: 2 out of 2 services\n")
-	if r := s.run("deploy", "shop"); r.Code != 0 || r.Out != "" || !strings.Contains(r.Err, "ctl: stack shop: nothing has changed\n") {
-		t.Errorf("the second deployment printed %q and %q, exit %d", r.Out, r.Err, r.Code)
-	}
-	s.wantNoChange()
-	if r := s.run("diff", "shop"); r.Code != 0 || r.Out != "" {
-		t.Errorf("the differences are %q, exit %d, stderr %q; want none", r.Out, r.Code, r.Err)
-	}
+	inShop(t, func(s shop) {
+		check(t, s.run("deploy", "shop"), 0, "Creating network shop_default\nCreating secret shop_key\nCreating config shop_page\nCreating service shop_db\nCreating service shop_web\n",
+			"overall progress: 2 out of 2 services\n")
+		if r := s.run("deploy", "shop"); r.Code != 0 || r.Out != "" || !strings.Contains(r.Err, "ctl: stack shop: nothing has changed\n") {
+			t.Errorf("the second deployment printed %q and %q, exit %d", r.Out, r.Err, r.Code)
+		}
+		s.wantNoChange()
+		if r := s.run("diff", "shop"); r.Code != 0 || r.Out != "" {
+			t.Errorf("the differences are %q, exit %d, stderr %q; want none", r.Out, r.Code, r.Err)
+		}
+	})
 }
 
 func TestDiffShowsWhatADeploymentChanges(t *testing.T) {
 	t.Parallel()
-	st := newStackTest(t)
-	check(t, st.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
-	web, _, _ := strings.Cut(shopFile, "  db:\n")
-	_, rest, _ := strings.Cut(shopFile, "volumes: {data")
-	st.write("shop.yml", strings.NewReplacer("nginx:1", "nginx:$TAG", "replicas: 2", "replicas: 3").Replace(web)+"    environment: {A: b}\nvolumes: {data"+rest)
-	const want = "- service shop_db\n~ service shop_web\n    ~ deploy.replicas: 2 -> 3\n" +
-		"    + environment.A\n    ~ image: nginx:1 -> nginx:2\n"
-	if r := st.run("diff", "shop", "--prune"); r.Code != 0 || r.Out != want {
-		t.Errorf("the differences are\n%s\nwant\n%s\nexit %d, stderr %q", r.Out, want, r.Code, r.Err)
-	}
-	st.wantNoChange()
-	check(t, st.run("deploy", "shop", "--prune"), 0, "Removing service shop_db\nUpdating service shop_web\n", "overall progress: 1 out of 1 services\n")
-	if s := st.swarm.Services; len(s) != 1 || s[0].GetService().GetSpec().GetReplicated().GetReplicas() != 3 || s[0].GetTemplate().GetContainer().GetImage() != "docker.io/library/nginx:2" {
-		t.Errorf("the services are %v, want shop_web with 3 replicas of nginx:2", s)
-	}
+	inShop(t, func(s shop) {
+		check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
+		web, _, _ := strings.Cut(shopFile, "  db:\n")
+		_, rest, _ := strings.Cut(shopFile, "volumes: {data")
+		s.write("shop.yml", strings.NewReplacer("nginx:1", "nginx:$TAG", "replicas: 2", "replicas: 3").Replace(web)+"    environment: {A: b}\nvolumes: {data"+rest)
+		const want = "- service shop_db\n~ service shop_web\n    ~ deploy.replicas: 2 -> 3\n" +
+			"    + environment.A\n    ~ image: nginx:1 -> nginx:2\n"
+		if r := s.run("diff", "shop", "--prune"); r.Code != 0 || r.Out != want {
+			t.Errorf("the differences are\n%s\nwant\n%s\nexit %d, stderr %q", r.Out, want, r.Code, r.Err)
+		}
+		s.wantNoChange()
+		check(t, s.run("deploy", "shop", "--prune"), 0, "Removing service shop_db\nUpdating service shop_web\n", "overall progress: 1 out of 1 services\n")
+		if got := s.Ctl("service ls --format '{{.Name}} {{.Replicas}} {{.Image}}'"); got != "shop_web 3/3 nginx:2\n" {
+			t.Errorf("the services are %q, want shop_web with 3 replicas of nginx:2", got)
+		}
+	})
 }
 
 func TestADeploymentChecksEverythingFirst(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		file   string
-		change func(*clitest.Swarm)
+		before string
 		want   []string
 	}{
 		"faults in the file": {file: "services:\n  web:\n    image: nginx:1\n    runtime: runsc\n  db:\n    image: postgres\n    deploy: {mode: global, replicas: 2}\n  job:\n    image: backup\n    working_dir: data\n", want: []string{
@@ -122,9 +131,8 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 				"ctl: shop.yml: line 10: secrets.key.file: open missing: no such file or directory\n"}},
 		"faults that managers find": {file: "services:\n  web:\n    image: nginx:1\n    working_dir: data\n  db:\n    image: UPPER\n", want: []string{
 			`ctl: shop.yml: line 2: services.web: working directory "data": want an absolute path`, "ctl: shop.yml: line 5: services.db: image \"UPPER\""}},
-		"a service of another stack": {file: shopFile, want: []string{"ctl: shop.yml: line 2: services.web: service shop_web exists, and is not in stack shop\n"}, change: func(s *clitest.Swarm) {
-			s.Add(&modelv1.ServiceSpec{Name: "shop_web"}, &modelv1.TaskTemplate{})
-		}},
+		"a service of another stack": {file: shopFile, want: []string{"ctl: shop.yml: line 2: services.web: service shop_web exists, and is not in stack shop\n"},
+			before: "service create -d --name shop_web nginx"},
 		"ports of the swarm": {file: "services:\n  web:\n    image: nginx\n    ports:\n      - 2377:80\n  db:\n    image: postgres\n    ports: [\"22:22\", \"51820:53/udp\", \"53:53/udp\"]\n", want: []string{
 			"ctl: shop.yml: line 4: services.web.ports: port 2377/tcp: the managers of the swarm use it\n",
 			"ctl: shop.yml: line 8: services.db.ports: port 22/tcp: operators would lose their SSH access to the nodes\n" +
@@ -146,70 +154,76 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newStackTest(t)
-			s.write("shop.yml", tt.file)
-			if tt.change != nil {
-				tt.change(s.swarm)
-			}
-			check(t, s.run("deploy", "shop"), 1, "", tt.want...)
-			s.wantNoChange()
+			inShop(t, func(s shop) {
+				s.write("shop.yml", tt.file)
+				if tt.before != "" {
+					s.Ctl(tt.before)
+				}
+				check(t, s.run("deploy", "shop"), 1, "", tt.want...)
+				s.wantNoChange()
+			})
 		})
 	}
 }
 
 func TestATimeoutNamesWhatEachServiceWaitsFor(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.swarm.KeepPending = true
-	check(t, s.run("deploy", "shop", "--timeout", "2s"), 1, "Creating service shop_web\n",
-		"waiting for stack shop to converge: shop_db: 0 of 1 tasks run, shop_web: 0 of 2 tasks run\n", `"ctl stack ps shop"`)
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {web: {image: nginx, command: [hang], deploy: {replicas: 2}}, db: {image: postgres, command: [hang]}}")
+		check(t, s.run("deploy", "shop", "--timeout", "2s"), 1, "Creating service shop_web\n",
+			"waiting for stack shop to converge: shop_db: 0 of 1 tasks run, shop_web: 0 of 2 tasks run\n", `"ctl stack ps shop"`)
+	})
 }
 
 func TestResolveImageKeepsTheDigestsOfUnchangedImages(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	first, second := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
-	s.write("shop.yml", "services: {web: {image: \"nginx:1\"}}\n")
-	for _, tt := range []struct{ mode, digest, want string }{
-		{"always", first, first}, {"never", second, first}, {"changed", second, first}, {"always", second, second},
-	} {
-		s.swarm.Digests = map[string]string{"nginx:1": tt.digest}
-		check(t, s.run("deploy", "shop", "-d", "--resolve-image", tt.mode), 0, "")
-		if got := s.swarm.Services[0].GetTemplate().GetContainer().GetImage(); !strings.HasSuffix(got, "@"+tt.want) {
-			t.Errorf("after --resolve-image %s the image is %s, want the digest %s", tt.mode, got, tt.want)
+	inShop(t, func(s shop) {
+		first, second := digestOf("1"), digestOf("2")
+		s.write("shop.yml", "services: {web: {image: \"nginx:1\"}}\n")
+		for _, tt := range []struct{ mode, digest, want string }{
+			{"always", first, first}, {"never", second, first}, {"changed", second, first}, {"always", second, second},
+		} {
+			s.Registry.Push("nginx:1", clitest.Image{Digest: tt.digest})
+			check(t, s.run("deploy", "shop", "-d", "--resolve-image", tt.mode), 0, "")
+			if got := imageOf(s.Swarm, "shop_web"); !strings.HasSuffix(got, "@"+tt.want) {
+				t.Errorf("after --resolve-image %s the image is %s, want the digest %s", tt.mode, got, tt.want)
+			}
 		}
-	}
-	check(t, s.run("deploy", "shop", "--resolve-image", "sometimes"), 2, "", `--resolve-image "sometimes": want always, changed or never`)
+		check(t, s.run("deploy", "shop", "--resolve-image", "sometimes"), 2, "", `--resolve-image "sometimes": want always, changed or never`)
+	})
 }
 
 func TestStackFilesAreMergedAndPrinted(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", "services: {web: {image: \"nginx:${TAG}\"}}\n")
-	check(t, s.run("config"), 0, "image: nginx:2\n")
-	check(t, s.run("config", "--skip-interpolation"), 0, "${TAG}")
-	check(t, clitest.Run(t, s.swarm, "stack", "deploy", "shop"), 2, "", "stack deploy: want a stack file and the name of the stack")
-	check(t, clitest.Run(t, s.swarm, "stack", "ps", "shop", "blog"), 2, "", "ctl: stack ps: want one stack, got 2\n", `ctl: hint: "ctl stack ps [OPTION...] STACK"`)
-	check(t, s.run("deploy", "shop", "blog"), 2, "", "ctl: stack deploy: want one stack, got 2\n", `ctl: hint: "ctl stack deploy [OPTION...] STACK"`)
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {web: {image: \"nginx:${TAG}\"}}\n")
+		check(t, s.run("config"), 0, "image: nginx:2\n")
+		check(t, s.run("config", "--skip-interpolation"), 0, "${TAG}")
+		s.Want("stack deploy shop", 2, "stack deploy: want a stack file and the name of the stack")
+		s.Want("stack ps shop blog", 2, "ctl: stack ps: want one stack, got 2\n", `ctl: hint: "ctl stack ps [OPTION...] STACK"`)
+		check(t, s.run("deploy", "shop", "blog"), 2, "", "ctl: stack deploy: want one stack, got 2\n", `ctl: hint: "ctl stack deploy [OPTION...] STACK"`)
+	})
 }
 
 func TestTheHintLeavesOutEverySettingThatIsNotSupported(t *testing.T) {
 	t.Parallel()
-	st := newStackTest(t)
-	st.write("shop.yml", "services: {web: {image: alpine, volumes: [one:/one, two:/two]}}\nvolumes:\n  one: {driver: rexray}\n  two: {driver: rexray}\n")
-	const flags = "--ignore volumes.one.driver --ignore volumes.two.driver"
-	check(t, st.run("deploy", "--detach", "shop"), 1, "", "which keeps the data on one node", "not supported: "+flags+"\n")
-	if r := st.run("deploy", append(strings.Fields(flags), "--detach", "shop")...); r.Code != 0 {
-		t.Errorf("with the flags of the hint: exit %d, %s", r.Code, r.Err)
-	}
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {web: {image: alpine, volumes: [one:/one, two:/two]}}\nvolumes:\n  one: {driver: rexray}\n  two: {driver: rexray}\n")
+		const flags = "--ignore volumes.one.driver --ignore volumes.two.driver"
+		check(t, s.run("deploy", "--detach", "shop"), 1, "", "which keeps the data on one node", "not supported: "+flags+"\n")
+		if r := s.run("deploy", append(strings.Fields(flags), "--detach", "shop")...); r.Code != 0 {
+			t.Errorf("with the flags of the hint: exit %d, %s", r.Code, r.Err)
+		}
+	})
 }
 
 func TestASwappinessOfZeroIsNotDroppedSilently(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", "services:\n  a: {image: 'a:1', mem_swappiness: 0}\n  b: {image: 'b:1'}\n  c: {image: 'c:1', mem_swappiness: 10}\n")
-	r := s.run("diff", "shop")
-	if r.Code != 0 || strings.Count(r.Err, "mem_swappiness") != 1 || !strings.Contains(r.Err, "line 2: services.a.mem_swappiness: 0 has no effect") {
-		t.Errorf("exit %d, stderr %q; want one warning, about service a", r.Code, r.Err)
-	}
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services:\n  a: {image: 'a:1', mem_swappiness: 0}\n  b: {image: 'b:1'}\n  c: {image: 'c:1', mem_swappiness: 10}\n")
+		r := s.run("diff", "shop")
+		if r.Code != 0 || strings.Count(r.Err, "mem_swappiness") != 1 || !strings.Contains(r.Err, "line 2: services.a.mem_swappiness: 0 has no effect") {
+			t.Errorf("exit %d, stderr %q; want one warning, about service a", r.Code, r.Err)
+		}
+	})
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -40,67 +39,72 @@ func TestADeploymentCreatesNothingIfTheManagersWouldRefuseAPart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newStackTest(t)
-			s.write("shop.yml", tt.file)
-			check(t, s.run("deploy", "shop", "-d"), 1, "", tt.want)
-			s.wantNoChange()
+			inShop(t, func(s shop) {
+				s.write("shop.yml", tt.file)
+				check(t, s.run("deploy", "shop", "-d"), 1, "", tt.want)
+				s.wantNoChange()
+			})
 		})
 	}
 }
 
 func TestNetworksWithSubnetsAreCreatedFirst(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", "services: {web: {image: nginx, networks: [a, b]}}\nnetworks: {a: {}, b: {ipam: {config: [{subnet: 10.0.2.0/24}]}}}\n")
-	check(t, s.run("deploy", "shop", "-d"), 0, "Creating network shop_b\nCreating network shop_a\n")
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {web: {image: nginx, networks: [a, b]}}\nnetworks: {a: {}, b: {ipam: {config: [{subnet: 10.0.2.0/24}]}}}\n")
+		check(t, s.run("deploy", "shop", "-d"), 0, "Creating network shop_b\nCreating network shop_a\n")
+	})
 }
 
 func TestTheRefusalsOfADryRunHaveTheirLines(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", "services:\n  web:\n    image: nginx\n    volumes: [/data]\nnetworks:\n  default:\n")
-	s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) {
-		return []*controlv1.TrialRefusal{{Error: "network shop_default: no subnet", Hint: "choose one"}, {Change: 1, Error: "volume a: in use", Setting: "volumes"}}, nil
-	}
-	for _, command := range []string{"deploy", "diff"} {
-		check(t, s.run(command, "shop"), 1, "", "ctl: shop.yml: line 4: services.web.volumes: volume a: in use\nctl: shop.yml: line 6: networks.default: no subnet; choose one\n")
-		s.wantNoChange()
-	}
+	inShop(t, func(s shop) {
+		s.Network("taken", "10.9.0.0/24")
+		s.write("shop.yml", "services:\n  web:\n    image: nginx\n    volumes: [data:/data]\n    deploy: {replicas: 2}\nnetworks:\n  default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}\nvolumes: {data: {driver_opts: {pin: 'true'}}}\n")
+		for _, command := range []string{"deploy", "diff"} {
+			check(t, s.run(command, "shop"), 1, "", "ctl: shop.yml: line 4: services.web.volumes: 2 tasks would write to the pinned volume shop_data",
+				"\nctl: shop.yml: line 7: networks.default: subnet 10.9.0.0/24 overlaps with network taken (10.9.0.0/24); choose another subnet")
+			s.wantNoChange()
+		}
+	})
 }
 
 func TestAStackIsComparedWithoutADryRunOnlyIfItCannotHaveOne(t *testing.T) {
 	t.Parallel()
 	for kind, code := range map[error]int{errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
-		s := newStackTest(t)
-		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
-		if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
-			t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
-		}
+		inShop(t, func(s shop) {
+			s.Fail("TryChanges", kind)
+			if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
+				t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
+			}
+		})
 	}
 }
 
 func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedDryRun(t *testing.T) {
 	t.Parallel()
 	for _, result := range []error{nil, errdefs.ErrResourceExhausted, errdefs.ErrInternal} {
-		s := newStackTest(t)
-		s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
-		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, result }
-		check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
-		s.wantNoChange()
-		if slices.Contains(s.swarm.Calls, "ResolveImage") {
-			t.Errorf("dry run with the result %v: calls %q, want none for an image", result, s.swarm.Calls)
-		}
+		inShop(t, func(s shop) {
+			s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
+			s.Fail("TryChanges", result)
+			check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
+			s.wantNoChange()
+			if slices.Contains(s.Calls(), "ResolveImage") {
+				t.Errorf("dry run with the result %v: calls %q, want none for an image", result, s.Calls())
+			}
+		})
 	}
 }
 
 func TestADeploymentChangesNothingBelowTheFloor(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	s.swarm.Cluster.FeatureLevel.Level = 5
-	s.write("shop.yml", "services: {web: {image: nginx}}\n") // its network comes before the service
-	check(t, s.run("deploy", "shop", "-d", "--prune"), 1, "", "this swarm is at feature level 5")
-	s.wantNoChange()
-	check(t, s.run("diff", "shop"), 0, "+ service shop_web", "")
+	inShop(t, func(s shop) {
+		s.ReopenBelowFloor(5)
+		s.write("shop.yml", "services: {web: {image: nginx}}\n") // its network comes before the service
+		check(t, s.run("deploy", "shop", "-d", "--prune"), 1, "", "this swarm is at feature level 5")
+		s.wantNoChange()
+		check(t, s.run("diff", "shop"), 0, "+ service shop_web", "")
+	})
 }
 
 func TestADeploymentFailsIfANetworkWouldStayMoreOpenThanItsFileSays(t *testing.T) {
@@ -119,15 +123,18 @@ func TestADeploymentFailsIfANetworkWouldStayMoreOpenThanItsFileSays(t *testing.T
 		{"{internal: true}", "{}", 0, "warning: shop.yml: line 2: networks.back: network shop_back exists with other settings"},
 		{"{}", "{internal: true, name: shop_back2}", 0, ""},
 	} {
-		s := newStackTest(t)
-		s.swarm.Cluster.Cluster.Spec.Networks = &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
-		const file = "services: {db: {image: postgres, networks: [back]}}\nnetworks: {back: %s}\n"
-		s.write("shop.yml", fmt.Sprintf(file, tt.first))
-		check(t, s.run("deploy", "shop", "-d"), 0, "", "")
-		s.write("shop.yml", fmt.Sprintf(file, tt.second))
-		if check(t, s.run("deploy", "shop", "-d"), tt.code, "", tt.want); tt.code != 0 {
-			s.wantNoChange()
-		}
+		inShop(t, func(s shop) {
+			if err := s.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
+				s.Fatal(err)
+			}
+			const file = "services: {db: {image: postgres, networks: [back]}}\nnetworks: {back: %s}\n"
+			s.write("shop.yml", fmt.Sprintf(file, tt.first))
+			check(t, s.run("deploy", "shop", "-d"), 0, "", "")
+			s.write("shop.yml", fmt.Sprintf(file, tt.second))
+			if check(t, s.run("deploy", "shop", "-d"), tt.code, "", tt.want); tt.code != 0 {
+				s.wantNoChange()
+			}
+		})
 	}
 }
 
@@ -138,28 +145,30 @@ func TestARestrictionThatContainersWouldNotGetIsRefused(t *testing.T) {
 		"userns_mode":  {"privat", "auto"},
 	} {
 		for _, value := range values {
-			s := newStackTest(t)
-			s.write("shop.yml", fmt.Sprintf("services: {web: {image: nginx, %s: %s}}\n", key, value))
-			check(t, s.run("deploy", "shop", "-d"), 1, "", "--ignore services.web."+key)
-			s.wantNoChange()
-			check(t, s.run("deploy", "shop", "-d", "--ignore", key), 0, "", "ignored: ")
+			inShop(t, func(s shop) {
+				s.write("shop.yml", fmt.Sprintf("services: {web: {image: nginx, %s: %s}}\n", key, value))
+				check(t, s.run("deploy", "shop", "-d"), 1, "", "--ignore services.web."+key)
+				s.wantNoChange()
+				check(t, s.run("deploy", "shop", "-d", "--ignore", key), 0, "", "ignored: ")
+			})
 		}
 	}
 }
 
 func TestAStackWithManyOrLongFaultsGetsAShortReport(t *testing.T) {
 	t.Parallel()
-	s := newStackTest(t)
-	for _, setting := range []string{"imgae: x", "image: x, isolation: hyperv"} {
-		s.write("shop.yml", "services: {"+numbered("s%d: {"+setting+"}", 130)+"}\n")
-		r := s.run("diff", "shop")
-		if check(t, r, 1, "", "ctl: 30 more errors"); strings.Count(r.Err, "shop.yml: line 1") != 100 {
-			t.Errorf("%s: got %d errors, want 100", setting, strings.Count(r.Err, "shop.yml: line 1"))
+	inShop(t, func(s shop) {
+		for _, setting := range []string{"imgae: x", "image: x, isolation: hyperv"} {
+			s.write("shop.yml", "services: {"+numbered("s%d: {"+setting+"}", 130)+"}\n")
+			r := s.run("diff", "shop")
+			if check(t, r, 1, "", "ctl: 30 more errors"); strings.Count(r.Err, "shop.yml: line 1") != 100 {
+				t.Errorf("%s: got %d errors, want 100", setting, strings.Count(r.Err, "shop.yml: line 1"))
+			}
 		}
-	}
-	s.write("shop.yml", "services: {web: {image: x, isolation: "+strings.Repeat("ä", 1<<20)+"}}\n")
-	r := s.run("diff", "shop")
-	if check(t, r, 1, "", "it applies only to containers of Windows"); len(r.Err) > 5000 {
-		t.Errorf("got %d bytes of errors", len(r.Err))
-	}
+		s.write("shop.yml", "services: {web: {image: x, isolation: "+strings.Repeat("ä", 1<<20)+"}}\n")
+		r := s.run("diff", "shop")
+		if check(t, r, 1, "", "it applies only to containers of Windows"); len(r.Err) > 5000 {
+			t.Errorf("got %d bytes of errors", len(r.Err))
+		}
+	})
 }

@@ -1,13 +1,16 @@
 package cli_test
 
 import (
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 )
+
+// createForTeam creates a service that follows the default rules of a team.
+const createForTeam = "service create -d --name web --constraint node.role==worker --limit-memory 64m --network web --userns private alpine"
 
 func TestAnAdoptionOrAReleaseListsItsObjectsAndAsksOrWarns(t *testing.T) {
 	t.Parallel()
@@ -17,29 +20,41 @@ func TestAnAdoptionOrAReleaseListsItsObjectsAndAsksOrWarns(t *testing.T) {
 		listed      int
 		asked, done bool
 	}{
-		{"a script", "ping", "", 1, false, true},
-		{"yes", "ping", "y\n", 1, true, true},
-		{"no answer", "ping", "\n", 1, true, false},
+		{"a script", "web", "", 1, false, true},
+		{"yes", "web", "y\n", 1, true, true},
+		{"no answer", "web", "\n", 1, true, false},
 		{"no objects", "shop", "\n", 0, false, true},
 	} {
-		for command, method := range map[string]string{"create": "CreateTeam", "rm": "RemoveTeam"} {
-			s, streams := clitest.ThreeManagers().AddPing(), iostreams.Streams{}
-			if tt.answer != "" {
-				streams = onTerminal(strings.NewReader(tt.answer))
-			}
-			r := clitest.RunIn(t, t.Context(), s, streams, "team", command, tt.team)
-			done := slices.Contains(s.Calls, method)
-			if strings.Count(r.Err, "service ping\n") != tt.listed || strings.Contains(r.Err, "[y/N]") != tt.asked || done != tt.done {
-				t.Errorf("%s, %s: done %v with the messages %q; want listed %d, asked %v, done %v", command, tt.name, done, r.Err, tt.listed, tt.asked, tt.done)
-			}
-			if strings.Contains(r.Err, "warning") != (tt.answer == "") {
-				t.Errorf("%s, %s: got the messages %q, want a warning only without a terminal", command, tt.name, r.Err)
-			}
+		for _, command := range []string{"create", "rm"} {
+			clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+				s.Network("web")
+				s.Ctl(createForTeam)
+				if command == "rm" {
+					s.Ctl("team create " + tt.team)
+				}
+				var streams iostreams.Streams
+				if tt.answer != "" {
+					streams = onTerminal(strings.NewReader(tt.answer))
+				}
+				r := s.RunIn(s.Context(), streams, "team", command, tt.team)
+				done := (s.RunLine("team inspect "+tt.team).Code == 0) == (command == "create")
+				if strings.Count(r.Err, "service web\n") != tt.listed || strings.Contains(r.Err, "[y/N]") != tt.asked || done != tt.done {
+					t.Errorf("%s, %s: done %v with the messages %q; want listed %d, asked %v, done %v", command, tt.name, done, r.Err, tt.listed, tt.asked, tt.done)
+				}
+				if isWarned := regexp.MustCompile("warning: the (team's operators|released services)").MatchString(r.Err); isWarned != (tt.answer == "") {
+					t.Errorf("%s, %s: got the messages %q, want a warning only without a terminal", command, tt.name, r.Err)
+				}
+			})
 		}
 	}
 }
 
 func TestAReleaseCountsServices(t *testing.T) {
 	t.Parallel()
-	check(t, clitest.Run(t, clitest.ThreeManagers().AddPing(), "team", "rm", "ping"), 0, "", "will release 1 service:")
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Network("web")
+		s.Ctl(createForTeam)
+		s.Ctl("team create web")
+		s.Want("team rm web", 0, "will release 1 service:")
+	})
 }

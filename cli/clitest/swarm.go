@@ -121,6 +121,7 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	loop := reconcile.New(reconcile.Config{DB: s.DB, Store: s.Store, Log: discard})
 	s.running.Go(func() { _ = loop.Run(s.ctx) }) // it ends with the test
 	s.every(1, func(context.Context) error { s.stepTasks(); return nil })
+	s.every(2, s.confirmPorts)
 	s.every(10, func(ctx context.Context) error { return control.RotateSecrets(ctx, s.DB, discard) })
 	s.every(10, func(ctx context.Context) error { return control.RotateConfigs(ctx, s.DB, discard) })
 	return s

@@ -41,6 +41,7 @@ func isReady(snap *store.Snapshot, node id.ID) bool {
 // nextStatus returns what the node of t reports now, or nil. The arguments of a task are its program:
 //
 //	missing    its image does not exist
+//	rejected   the runtime cannot start it
 //	hang       it never becomes healthy
 //	loopback   it answers its probe only on loopback
 //	sick       it fails its health check after a second, and keeps running
@@ -64,6 +65,8 @@ func (s *Swarm) nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskSta
 	case t.Observed < taskstate.Ready:
 		return &modelv1.TaskStatus{State: taskstate.Ready}
 	case t.Desired == taskstate.Ready:
+	case does("rejected"):
+		return &modelv1.TaskStatus{State: taskstate.Rejected, Error: "the runtime cannot start the container"}
 	case t.Observed == taskstate.Ready:
 		return &modelv1.TaskStatus{State: taskstate.Starting}
 	case does("hang"):
