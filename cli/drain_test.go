@@ -127,6 +127,7 @@ func TestADrainNamesTheTasksThatItsDeadlineHasStopped(t *testing.T) {
 func TestADrainNamesAFailedSuccessorOnceAndEndsWithTheServicesThatAreDown(t *testing.T) {
 	t.Parallel()
 	withTaskOnDev01(t, "alpine missing-on-3", func(s *clitest.Swarm) {
+		s.Ctl("swarm update --task-history-limit 1") // so the managers delete web.1 as soon as it has stopped
 		r := s.Want(drainDev01+" --deadline 12s", 0)
 		want := []string{"the successor of web.1 has failed on node dev03: no such image", "before a successor took over: web.1", "service web is down"}
 		if !slices.EqualFunc(slices.Collect(strings.Lines(r.Err)), want, strings.Contains) {

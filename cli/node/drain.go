@@ -136,6 +136,7 @@ func (d *drain) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	d.noteDeleted(tasks, now)
 	d.left, d.unconfirmed, d.allStopped = nil, nil, true
 	for _, v := range tasks {
 		t := v.GetTask()
@@ -161,6 +162,21 @@ func (d *drain) look(ctx context.Context) error {
 		d.noteService(v)
 	}
 	return nil
+}
+
+// noteDeleted counts a task as late if it ran at the last look, and is missing from tasks after the deadline. The managers delete a
+// stopped task at once if failed successors have filled the history of its slot.
+func (d *drain) noteDeleted(tasks []*controlv1.TaskView, now int64) {
+	if by := d.node.GetLeaveBy(); by == 0 || now < by {
+		return
+	}
+	for _, v := range d.left {
+		x := string(v.GetTask().GetId())
+		awaitedSuccessor := v.GetTask().GetDesired() <= taskstate.Running && v.GetTask().GetSlot() != 0 && !d.overdue[x]
+		if awaitedSuccessor && !slices.ContainsFunc(tasks, func(v *controlv1.TaskView) bool { return string(v.GetTask().GetId()) == x }) {
+			d.late[x] = v
+		}
+	}
 }
 
 // maxNamedTasks limits the names in a message. It counts the others.
