@@ -31,6 +31,14 @@ func TestExplainPrintsCausesWithTheirCommands(t *testing.T) {
 	})
 }
 
+func TestExplainDoesNotAdviseABalanceIfNoTaskHasANode(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Want("service create --constraint node.labels.gpu==yes --timeout 1s alpine", 1)
+		check(t, s.RunLine("explain dev01"), 0, "node dev01: no fault found\n")
+	})
+}
+
 func TestExplainAnswersWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{Managers: 3}, func(s *clitest.Swarm) {

@@ -103,10 +103,10 @@ func (e *explainer) withoutTasks(n *modelv1.Node) {
 	e.add(rankNoted, display.NodeName(n)+": it has no tasks, because those that run stay where they are", "ctl service balance --dry-run")
 }
 
-// hasReplica reports whether one of the tasks should run.
+// hasReplica reports whether one of the tasks should run, and has a node.
 func hasReplica(tasks iter.Seq[*store.Task]) bool {
 	for t := range tasks {
-		if t.HoldsReplica() {
+		if t.HoldsReplica() && !t.Node.IsZero() {
 			return true
 		}
 	}
