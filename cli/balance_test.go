@@ -29,7 +29,7 @@ func TestServiceBalanceShowsAndMakesTheMoves(t *testing.T) {
 		s.Want("service update --args missing web", 1)
 		table := regexp.MustCompile(`^SERVICE   TASK      FROM      TO        WHY\n(ping      ping\.\d    dev01     dev03     dev01 runs 6, dev03 none\n){2}$`)
 		r := s.RunLine("service balance --dry-run --max 2")
-		check(t, r, 0, "", "ctl: not moved: ", " (its update is paused)\n", "ctl: 2 of 8 tasks would restart, one at a time per service (start-first: ping)\n", "ctl: 1 move left")
+		check(t, r, 0, "", "ctl: not moved: db, web (its update is paused)\n", "ctl: 2 of 8 tasks would restart, one at a time per service (start-first: ping)\n", "ctl: 1 move left")
 		if r.Took > 0 || !table.MatchString(r.Out) {
 			t.Errorf("want two moves and no wait, got %v", r)
 		}

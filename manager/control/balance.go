@@ -67,6 +67,7 @@ func planBalance(snap *store.Snapshot, msg *controlv1.BalanceServicesRequest) (*
 	if len(msg.GetServices()) == 0 {
 		resp.Skipped = append(resp.Skipped, unevenUnlessNamed(snap)...)
 	}
+	slices.SortFunc(resp.GetSkipped(), func(a, b *controlv1.SkippedService) int { return cmp.Compare(a.GetName(), b.GetName()) })
 	c := taskCounter{snap: snap, nodes: make(map[id.ID]map[id.ID]uint64)}
 	for _, m := range moves {
 		resp.Moves = append(resp.Moves, c.moveView(m.Task, m.To))
