@@ -63,7 +63,7 @@ func TestTheRefusalsOfADryRunHaveTheirLines(t *testing.T) {
 		s.write("shop.yml", "services:\n  web:\n    image: nginx\n    volumes: [data:/data]\n    deploy: {replicas: 2}\nnetworks:\n  default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}\nvolumes: {data: {driver_opts: {pin: 'true'}}}\n")
 		for _, command := range []string{"deploy", "diff"} {
 			check(t, s.run(command, "shop"), 1, "", "ctl: shop.yml: line 4: services.web.volumes: 2 tasks would write to the pinned volume shop_data",
-				"\nctl: shop.yml: line 7: networks.default: subnet 10.9.0.0/24 overlaps with network taken (10.9.0.0/24); choose another subnet")
+				"\nctl: shop.yml: line 7: networks.default: subnet 10.9.0.0/24 overlaps with network taken (10.9.0.0/24); choose another subnet, or omit the subnet to get a free one\n")
 			s.wantNoChange()
 		}
 	})

@@ -282,7 +282,7 @@ func refuseOverlap(name string, subnet, block netip.Prefix, other *modelv1.Netwo
 	if !slices.ContainsFunc(other.GetSubnets(), func(text string) bool { return prefixOf(text).Overlaps(subnet) }) {
 		what = fmt.Sprintf("is in %s, of which network %s uses a part (%s); two networks cannot share such a range", block, other.GetSpec().GetName(), strings.Join(other.GetSubnets(), ", "))
 	}
-	hint := "choose another subnet, or omit --subnet"
+	hint := "choose another subnet, or omit the subnet to get a free one"
 	if other.GetRemoving() {
 		what, hint = what+", which is being removed", "the subnet is free about a minute after the last task in it has ended"
 	}
