@@ -89,7 +89,7 @@ func TestDeniedResolveImageStopsCreate(t *testing.T) {
 	})
 }
 
-// giveLogin stores a login for docker.io with the password "honey" in a service.
+// giveLogin stores a login of the user bee for docker.io in a service.
 func giveLogin(s *clitest.Swarm, service string) {
 	s.Helper()
 	login := &modelv1.RegistryAuth{Registry: "docker.io", Username: "bee", Password: []byte("honey")}
@@ -101,7 +101,7 @@ func giveLogin(s *clitest.Swarm, service string) {
 func TestAnUpdatePinsAPrivateImageWithTheCredentialsOfTheService(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
-		s.Registry.Push("app:2", clitest.Image{Digest: digestOf("2"), Password: "honey"})
+		s.Registry.Push("app:2", clitest.Image{Digest: digestOf("2"), User: "bee"})
 		s.Ctl("service create -d --name web app:1")
 		giveLogin(s, "web")
 		s.Ctl("service update -d --image app:2 web")
@@ -115,8 +115,8 @@ func TestADeploymentPinsAPrivateImageWithTheCredentialsOfEachService(t *testing.
 	t.Parallel()
 	digest := digestOf("2")
 	inShop(t, func(s shop) {
-		s.Registry.Push("app:1", clitest.Image{Digest: digest, Password: "honey"})
-		s.Registry.Push("app:2", clitest.Image{Digest: digest, Password: "honey"})
+		s.Registry.Push("app:1", clitest.Image{Digest: digest, User: "bee"})
+		s.Registry.Push("app:2", clitest.Image{Digest: digest, User: "bee"})
 		deploy := func(image string, pinned ...bool) {
 			t.Helper()
 			s.write("shop.yml", strings.ReplaceAll(`services: {a: {image: "X"}, b: {image: "X"}, c: {image: "X"}}`, "X", image))

@@ -23,8 +23,8 @@ type Image struct {
 	// Digest is such as "sha256:11…", and Platforms are such as "linux/arm64".
 	Digest    string
 	Platforms []string
-	// Password makes the image private: the registry refuses a question without a login that has this password.
-	Password string
+	// User makes the image private: the registry refuses a question without a login of this user, such as "bee".
+	User string
 	// Missing lets the registry answer that it does not have the image.
 	Missing bool
 	// Unreachable lets each question fail at once. With Silent, it gets no answer.
@@ -77,7 +77,7 @@ func (r *Registry) ask(ctx context.Context, named reference.Named, auth *modelv1
 		return Image{}, ctx.Err()
 	case image.Unreachable:
 		return Image{}, phrase.RegistryErrorf(name, "%s cannot be reached: connection refused", host)
-	case image.Password != "" && image.Password != string(auth.GetPassword()):
+	case image.User != "" && image.User != auth.GetUsername():
 		return Image{}, phrase.RefusedPull(name, host, "")
 	case image.Missing:
 		return Image{}, phrase.MissingImage(name, host)
