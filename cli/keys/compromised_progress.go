@@ -104,15 +104,19 @@ func (l compromisedLine) rotation() *caLine { return l.Rotation }
 
 // frame formats the progress for a screen.
 func (l compromisedLine) frame() []progress.Line {
+	noun, pronoun := "manager", "it"
+	if len(l.Nodes) > 1 {
+		noun, pronoun = "managers", "them"
+	}
 	head := map[string]string{
-		"out":      "removing it from the managers",
+		"out":      "removing " + pronoun + " from the managers",
 		"data-key": "replacing the data key",
 		"root":     "replacing the root",
 	}[l.Step]
 	if l.Step == "root" && l.UnlockKey {
 		head = "unlock key replaced, replacing the root"
 	}
-	lines := []progress.Line{{Text: fmt.Sprintf("compromised manager %s: %s", l.nodeNames(), head)}}
+	lines := []progress.Line{{Text: fmt.Sprintf("compromised %s %s: %s", noun, l.nodeNames(), head)}}
 	if l.Rotation != nil {
 		lines = append(lines, l.Rotation.frame()...)
 	}
