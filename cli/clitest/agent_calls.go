@@ -18,6 +18,7 @@ type agentCalls struct {
 	callsMu sync.Mutex // guards answers; it is not held while one of them runs
 	answers []func(ctx context.Context, n byte, request, answer proto.Message) (isAnswered bool, err error)
 	disks
+	archives
 }
 
 // OnNodeCall lets fill answer the questions of one type that the manager asks a ready node n. It replaces an earlier function.

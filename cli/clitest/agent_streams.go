@@ -22,8 +22,8 @@ type agentStreams struct {
 	output
 }
 
-// streamHandler returns the node's side of a kind of stream, or nil. Except for logs, that is the real code of the agent.
-func (s *Swarm) streamHandler(kind dispatchv1.StreamKind) func(ctx context.Context, request []byte, stream access.Stream) error {
+// streamHandler returns the node's side of a kind of stream, or nil. Except for logs and images, that is the real code of the agent.
+func (s *Swarm) streamHandler(n byte, kind dispatchv1.StreamKind) func(ctx context.Context, request []byte, stream access.Stream) error {
 	switch agent := s.Containers.server(); kind {
 	case dispatchv1.StreamKind_STREAM_KIND_EXEC:
 		return agent.Exec
@@ -35,6 +35,8 @@ func (s *Swarm) streamHandler(kind dispatchv1.StreamKind) func(ctx context.Conte
 		return agent.Stats
 	case dispatchv1.StreamKind_STREAM_KIND_READ_LOGS:
 		return s.readLogs
+	case dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:
+		return s.loadImages(n)
 	default:
 		return nil
 	}
@@ -45,7 +47,7 @@ func (s *Swarm) openNode(ctx context.Context, node id.ID, kind dispatchv1.Stream
 	if err := s.reach(node); err != nil {
 		return nil, err
 	}
-	handle := s.streamHandler(kind)
+	handle := s.streamHandler(node[15], kind)
 	if handle == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "the simulated nodes have no stream %v", kind)
 	}

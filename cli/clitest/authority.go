@@ -81,7 +81,7 @@ func (s *Swarm) renewCertificates(ctx context.Context) error {
 		if isCurrent || !isReady(snap, node) {
 			continue
 		}
-		if _, err := s.DB.Update(ctx, nil, func(tx *store.Tx) error { return s.certify(tx, node) }); err != nil {
+		if _, err := s.DB.Update(ctx, nil, func(tx *store.Tx) error { return s.certify(tx, node, time.Now()) }); err != nil {
 			return err
 		}
 		if err := s.Raft.Do(s.observation(node[15], n.GetStatus())); err != nil {
@@ -91,8 +91,13 @@ func (s *Swarm) renewCertificates(ctx context.Context) error {
 	return nil
 }
 
+// RenewAt gives dev01 a certificate that was issued at another time, as on a host with a wrong clock.
+func (s *Swarm) RenewAt(at time.Time) {
+	must(s.DB.Update(s.ctx, nil, func(tx *store.Tx) error { return s.certify(tx, swarmtest.Num(1), at) }))
+}
+
 // certify gives a node a new key, and a certificate of the root that signs.
-func (s *Swarm) certify(tx *store.Tx, node id.ID) (err error) {
+func (s *Swarm) certify(tx *store.Tx, node id.ID, at time.Time) (err error) {
 	c, n := tx.Cluster(), proto.CloneOf(tx.Node(node))
 	if n == nil {
 		return nil
@@ -101,7 +106,7 @@ func (s *Swarm) certify(tx *store.Tx, node id.ID) (err error) {
 	key := must(ca.NewKey())
 	csr := must(ca.NewCSR(key))
 	p := ca.Profile{Cluster: id.Of(c.GetId()), Node: node, Role: n.GetRole(), Generation: n.GetCurrent().GetGeneration() + 1, Lifetime: ca.Lifetime(n.GetRole(), c.GetSpec())}
-	if n.Current, err = issuer.Prepare(p, must(ca.ParseCSR(csr)), time.Now()); err != nil {
+	if n.Current, err = issuer.Prepare(p, must(ca.ParseCSR(csr)), at); err != nil {
 		return err
 	}
 	if node == swarmtest.Num(1) {

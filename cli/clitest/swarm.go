@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/events"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/networks"
 	"github.com/skep-project/skep/manager/reconcile"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -87,6 +88,12 @@ func InRealTime(t *testing.T, cfg Config) *Swarm {
 	return start(t, cfg, 2*time.Millisecond)
 }
 
+// Another returns a second swarm in the time of s.
+func (s *Swarm) Another(cfg Config) *Swarm {
+	s.Helper()
+	return start(s.T, cfg, s.stepTime)
+}
+
 func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	t.Helper()
 	cfg.Managers = cmp.Or(cfg.Managers, 1)
@@ -124,6 +131,7 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	s.every(2, s.confirmPorts)
 	s.every(10, func(ctx context.Context) error { return control.RotateSecrets(ctx, s.DB, discard) })
 	s.every(10, func(ctx context.Context) error { return control.RotateConfigs(ctx, s.DB, discard) })
+	s.every(10, func(ctx context.Context) error { return networks.Step(ctx, s.DB) })
 	return s
 }
 
