@@ -7,8 +7,9 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/contextstore"
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/iostreams"
+
+	"github.com/skep-project/skep/cli/clitest"
 )
 
 func TestLabRefusesInvalidCommandLines(t *testing.T) {
@@ -38,7 +39,7 @@ func TestLabRefusesInvalidCommandLines(t *testing.T) {
 
 		"ls --dir /" + strings.Repeat("x", 64): {2, "at most 64 bytes"},
 	} {
-		if r := clitest.RunIn(t, t.Context(), nil, streams, strings.Fields("lab "+line)...); r.Code != want.code || !strings.Contains(r.Err, want.err) {
+		if r := clitest.RunWithoutDaemon(t, streams, strings.Fields("lab "+line)...); r.Code != want.code || !strings.Contains(r.Err, want.err) {
 			t.Errorf("ctl lab %s: %d %q, want %d and %q", line, r.Code, r.Err, want.code, want.err)
 		}
 	}
@@ -50,7 +51,7 @@ func TestLabDownKeepsADirectoryThatIsNoLab(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	check(t, clitest.Run(t, nil, "lab", "down", "--dir", dir), 0, "", "there is no lab")
+	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "lab", "down", "--dir", dir), 0, "", "there is no lab")
 	if _, err := os.Stat(file); err != nil {
 		t.Error(err)
 	}
@@ -68,20 +69,14 @@ func shortDir(t *testing.T) string {
 
 func TestASocketCanBeTheCurrentContext(t *testing.T) {
 	t.Parallel()
-	swarm := clitest.ThreeManagers()
-	desk := swarm.RemoteClient(t, asViewer)
-	socket, stop, err := swarm.Listen()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stop()
-	name := contextstore.OfSocket(socket)
+	s := clitest.InRealTime(t, clitest.Config{CA: true})
+	desk, name := s.Client("alice", asViewer), contextstore.OfSocket(s.Listen())
 	for _, tt := range [][2]string{{"context use " + name, name}, {"context ls", name + " *"}, {"context show", name}, {"node ls", "Leader"}} {
-		if r := desk.Run(strings.Fields(tt[0])...); r.Code != 0 || !strings.Contains(r.Out, tt[1]) {
+		if r := desk.Run(tt[0]); r.Code != 0 || !strings.Contains(r.Out, tt[1]) {
 			t.Errorf("ctl %s: %+v, want %q", tt[0], r, tt[1])
 		}
 	}
-	check(t, desk.Run("user", "renew"), 2, "", "has no certificate")
-	check(t, desk.Run("--context", "unix:///nowhere/dev01.lab.sock", "node", "ls"), 3, "", "ctl lab use HOST")
-	check(t, desk.Run("context", "use", "unix://relative"), 1, "", "context name")
+	check(t, desk.Run("user renew"), 2, "", "has no certificate")
+	check(t, desk.Run("--context unix:///nowhere/dev01.lab.sock node ls"), 3, "", "ctl lab use HOST")
+	check(t, desk.Run("context use unix://relative"), 1, "", "context name")
 }

@@ -11,48 +11,38 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli"
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
 
-// swarmWithALostNode returns a swarm whose first line is "dev04 is down."
-func swarmWithALostNode() *clitest.Swarm {
-	s := clitest.ThreeManagers()
-	s.Nodes[3].Node.Description.Hostname, s.Nodes[3].Node.Spec.Availability = "dev04", modelv1.Availability_AVAILABILITY_ACTIVE
-	s.Nodes[3].Node.Status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: clitest.Ago(time.Minute)}
-	s.Services, s.Tasks = nil, nil
-	return s
-}
+	"github.com/skep-project/skep/cli/clitest"
+)
 
 func TestExplainWithoutAnObjectSaysHowTheSwarmIs(t *testing.T) {
 	t.Parallel()
-	s := swarmWithALostNode()
-	const lines = "dev04 is down.\nNo task has to be replaced.\n"
-	for _, r := range []clitest.Result{clitest.Run(t, s, "explain"), s.RemoteClient(t, asViewer).Run("--context", "far", "explain")} {
-		if r.Code != 0 || r.Out != lines {
-			t.Errorf("exit %d, output:\n%s%swant:\n%s", r.Code, r.Out, r.Err, lines)
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		s.MarkDown(4, beforeEpoch(time.Minute))
+		desk := s.Client("alice", asViewer)
+		const lines = "dev04 is down.\nNo task has to be replaced.\n"
+		for _, r := range []clitest.Result{s.RunLine("explain"), desk.Run("--context far explain")} {
+			if r.Code != 0 || r.Out != lines {
+				s.Errorf("exit %d, output:\n%s%swant:\n%s", r.Code, r.Out, r.Err, lines)
+			}
 		}
-	}
-	check(t, clitest.Run(t, s, "explain", "--format", "json"), 0, `{"Object":"swarm","Findings":[{"Cause":"dev04: it is down for about a minute",`+
-		`"Evidence":["run the command on the machine"],"Command":"journalctl -u skep -n 50"}],"Summary":["dev04 is down.","No task has to be replaced."]}`)
+		shows(s, "explain --format json", `{"Object":"swarm","Findings":[{"Cause":"dev04: it is down for about a minute",`+
+			`"Evidence":["run the command on the machine"],"Command":"journalctl -u skep -n 50"}],"Summary":["dev04 is down.","No task has to be replaced."]}`)
 
-	missing := "unix://" + t.TempDir() + "/ctl.sock"
-	check(t, s.RemoteClient(t, asViewer).Run("--host", missing, "explain"), 3, "No manager answers.\n"+missing+": the socket does not exist.\n")
+		missing := "unix://" + s.TempDir() + "/ctl.sock"
+		check(s.T, desk.RunArgs("--host", missing, "explain"), 3, "No manager answers.\n"+missing+": the socket does not exist.\n")
 
-	worker := rpc.RefuseNotManager(s.Daemon.GetManagerAddresses())
-	s.Fail["ListNodes"], s.Fail["Explain self"] = []error{worker}, []error{worker}
-	check(t, clitest.Run(t, s, "explain"), 1, "", "this node is not a manager")
+	})
+	clitest.InSwarm(t, clitest.Config{OnWorker: true}, func(s *clitest.Swarm) { s.Want("explain", 1, "this node is not a manager") })
 }
 
 func TestUIServesThePageBehindItsLink(t *testing.T) {
 	t.Parallel()
-	socket, stopSwarm, err := swarmWithALostNode().Listen()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stopSwarm()
+	s := clitest.InRealTime(t, clitest.Config{Nodes: 4})
+	s.MarkDown(4, time.Now().Add(-time.Minute).UnixNano())
+	socket := s.Listen()
 	ctx, interrupt := context.WithCancel(t.Context())
 	printed, out := io.Pipe()
 	ended := make(chan int)
@@ -84,9 +74,10 @@ func TestUIServesThePageBehindItsLink(t *testing.T) {
 
 func TestUIDoesNotStartWhereItCannotWork(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	check(t, clitest.Run(t, s, "ui", "--listen", "192.0.2.1:7777"), 2, "", "want an address of 127.0.0.0/8", "ssh -L")
-	discovery := s.RemoteClient(t, modelv1.UserRole_USER_ROLE_DISCOVERY)
-	check(t, discovery.Run("--context", "far", "ui"), 1, "", "has the role discovery, which may not see the swarm", "--role viewer")
-	check(t, discovery.Run("--host", "unix://"+t.TempDir()+"/ctl.sock", "ui"), 3, "", "no daemon answers", "ctl daemon")
+	clitest.InSwarm(t, clitest.Config{CA: true}, func(s *clitest.Swarm) {
+		s.Want("ui --listen 192.0.2.1:7777", 2, "want an address of 127.0.0.0/8", "ssh -L")
+		discovery := s.Client("alice", modelv1.UserRole_USER_ROLE_DISCOVERY)
+		check(s.T, discovery.Run("--context far ui"), 1, "", "has the role discovery, which may not see the swarm", "--role viewer")
+		check(s.T, discovery.RunArgs("--host", "unix://"+s.TempDir()+"/ctl.sock", "ui"), 3, "", "no daemon answers", "ctl daemon")
+	})
 }

@@ -3,9 +3,10 @@ package cli_test
 import (
 	"strings"
 	"testing"
+	"time"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	"github.com/skep-project/skep/cli/clitest"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestACommandThatCreatesAnUnlockKeyWaitsUntilTheManagersHaveSavedIt(t *testing.T) {
@@ -13,23 +14,27 @@ func TestACommandThatCreatesAnUnlockKeyWaitsUntilTheManagersHaveSavedIt(t *testi
 	const fault = "the save command has failed: exit status 1"
 	for _, line := range []string{"swarm unlock-key --rotate", "swarm unlock-key --rotate -q", "swarm update --autolock"} {
 		for _, fails := range []bool{false, true} {
-			s, calls := clitest.ThreeManagers(), 0
-			s.Cluster.Cluster.Spec.Autolock = strings.Contains(line, "--rotate")
-			s.UnsavedKeys = func() []*controlv1.UnsavedUnlockKey {
-				switch calls++; {
-				case calls < 4:
-					return []*controlv1.UnsavedUnlockKey{{Manager: "dev03"}}
-				case fails:
-					return []*controlv1.UnsavedUnlockKey{{Manager: "dev03", Fault: fault}}
+			clitest.InSwarm(t, clitest.Config{Managers: 3}, func(s *clitest.Swarm) {
+				if strings.Contains(line, "--rotate") {
+					s.Ctl("swarm update --autolock")
 				}
-				return nil
-			}
-			r := clitest.Run(t, s, strings.Fields(line)...)
-			if fails {
-				check(t, r, 4, "SKEPKEY-1-", "can stay locked after a restart: dev03: "+fault, "ctl swarm unlock-key --check")
-			} else if r.Code != 0 || calls != 4 {
-				t.Errorf("%s: exit %d after %d questions, want 0 after 4\n%s", line, r.Code, calls, r.Err)
-			}
+				// Each manager saves the next key after n seconds.
+				next := s.Snapshot().Cluster().GetUnlockNumber() + 1
+				for n := byte(1); n <= 3; n++ {
+					s.Describe(n, func(d *modelv1.NodeDescription) { d.UnlockKeySave = &modelv1.UnlockKeySave{} })
+					saved := &modelv1.UnlockKeySave{Number: next}
+					if fails && n == 3 {
+						saved.Fault = fault
+					}
+					time.AfterFunc(time.Duration(n)*time.Second, func() { s.Describe(n, func(d *modelv1.NodeDescription) { d.UnlockKeySave = saved }) })
+				}
+				r := s.RunLine(line)
+				if fails {
+					check(s.T, r, 4, "SKEPKEY-1-", "can stay locked after a restart: dev03: "+fault, "ctl swarm unlock-key --check")
+				} else if r.Code != 0 || r.Took < 3*time.Second || r.Took > 5*time.Second {
+					s.Errorf("%s: got %v, want a success when the last manager has saved the key", line, r)
+				}
+			})
 		}
 	}
 }

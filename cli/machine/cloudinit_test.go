@@ -9,15 +9,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/ca"
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/testenv"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+
+	"github.com/skep-project/skep/cli/clitest"
 )
 
 // A groupHost is a directory with a web server's release, and with the programs of a host. Its ctl fails once.
@@ -29,9 +30,8 @@ type groupHost struct {
 
 func newGroupHost(t *testing.T) *groupHost {
 	t.Helper()
-	h := &groupHost{t: t, dir: t.TempDir(), swarm: clitest.ThreeManagers()}
-	h.swarm.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 3}
-	h.publish("v0.1.0")
+	h := &groupHost{t: t, dir: t.TempDir(), swarm: clitest.InRealTime(t, clitest.Config{CA: true, Managers: 3})}
+	h.publish("v0.5.0")
 	h.write("sleep", "#!/bin/sh\n")
 	h.write("ctl", "#!/bin/sh\n"+`echo "ctl $*" >>"$HOME/calls"; [ -e "$HOME/token" ]; found=$?; cat >"$HOME/token"; exit $found`)
 	server := httptest.NewServer(http.FileServer(http.Dir(h.dir)))
@@ -67,8 +67,10 @@ func (h *groupHost) read(name string) string {
 }
 
 func (h *groupHost) userData(args string) clitest.Result {
-	return clitest.Run(h.t, h.swarm, strings.Fields("machine cloud-init "+args)...)
+	return h.swarm.RunLine("machine cloud-init " + args)
 }
+
+func (h *groupHost) tokens() []*modelv1.JoinToken { return slices.Collect(h.swarm.Snapshot().Tokens()) }
 
 // boot runs user data.
 func (h *groupHost) boot(script string) ([]byte, error) {
@@ -83,11 +85,11 @@ func (h *groupHost) boot(script string) ([]byte, error) {
 func TestUserDataInstallsTheReleaseAndJoinsWithALimitedToken(t *testing.T) {
 	h := newGroupHost(t)
 	r := h.userData("--from 10.0.0.0/16 --label group=web --ttl 30d --unsigned --program " + h.url + "/")
-	if r.Code != 0 || len(h.swarm.Tokens) != 1 || strings.Contains(r.Err, "SWMTKN") {
-		t.Fatalf("exit %d with %d tokens: %s", r.Code, len(h.swarm.Tokens), r.Err)
+	if r.Code != 0 || len(h.tokens()) != 1 || strings.Contains(r.Err, "SWMTKN") {
+		t.Fatalf("exit %d with %d tokens: %s", r.Code, len(h.tokens()), r.Err)
 	}
-	made := h.swarm.Tokens[0]
-	if made.GetRole() != modelv1.Role_ROLE_WORKER || made.GetUses() != 500 || made.GetGoneAfter() != int64(time.Hour) || made.GetExpiresAt() != clitest.Ago(-30*24*time.Hour) ||
+	made := h.tokens()[0]
+	if made.GetRole() != modelv1.Role_ROLE_WORKER || made.GetUses() != 500 || made.GetGoneAfter() != int64(time.Hour) || time.Until(time.Unix(0, made.GetExpiresAt())).Round(time.Hour) != 30*24*time.Hour ||
 		made.GetLabels()["group"] != "web" || fmt.Sprint(made.GetFrom()) != "[10.0.0.0/16]" {
 		t.Errorf("the token is %v", made)
 	}
@@ -95,7 +97,7 @@ func TestUserDataInstallsTheReleaseAndJoinsWithALimitedToken(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	join := "ctl swarm join --token-file - -- 192.0.2.1:2377 192.0.2.2:2377 192.0.2.3:2377\n"
-	if got, want := h.read("calls"), "install v0.1.0 program\n"+join+join; got != want {
+	if got, want := h.read("calls"), "install v0.5.0 program\n"+join+join; got != want {
 		t.Errorf("the host ran\n%swant\n%s", got, want)
 	}
 	sent, err := ca.ParseToken(strings.TrimSpace(h.read("token")))
@@ -144,8 +146,8 @@ func TestRefusedUserDataLeavesNoToken(t *testing.T) {
 		"--from 10.0.0.0/16 --program " + h.url:                           "--unsigned",
 		"--from 10.0.0.0/16 --unsigned --program " + h.url + "/elsewhere": "SHA256SUMS",
 	} {
-		if r := h.userData(args); r.Code == 0 || r.Out != "" || !strings.Contains(r.Err, want) || len(h.swarm.Tokens) > 0 {
-			t.Errorf("%s: exit %d, %d tokens, %s; want %q and no token", args, r.Code, len(h.swarm.Tokens), r.Err, want)
+		if r := h.userData(args); r.Code == 0 || r.Out != "" || !strings.Contains(r.Err, want) || len(h.tokens()) > 0 {
+			t.Errorf("%s: exit %d, %d tokens, %s; want %q and no token", args, r.Code, len(h.tokens()), r.Err, want)
 		}
 	}
 }
@@ -153,10 +155,10 @@ func TestRefusedUserDataLeavesNoToken(t *testing.T) {
 func TestUserDataInstallsNoNewerVersionThanTheManagersHave(t *testing.T) {
 	t.Parallel()
 	h := newGroupHost(t)
-	for _, n := range h.swarm.Nodes {
-		n.GetNode().GetDescription().Version = "v0.0.9"
+	for n := range byte(3) {
+		h.swarm.Describe(n+1, func(d *modelv1.NodeDescription) { d.Version = "v0.0.9" })
 	}
-	if r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url); r.Code != 1 || r.Out != "" || len(h.swarm.Tokens) > 0 || !strings.Contains(r.Err, "v0.1.0, which is newer") {
-		t.Errorf("exit %d with %d tokens: %s; want a refusal and no token", r.Code, len(h.swarm.Tokens), r.Err)
+	if r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url); r.Code != 1 || r.Out != "" || len(h.tokens()) > 0 || !strings.Contains(r.Err, "v0.5.0, which is newer") {
+		t.Errorf("exit %d with %d tokens: %s; want a refusal and no token", r.Code, len(h.tokens()), r.Err)
 	}
 }
