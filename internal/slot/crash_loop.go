@@ -27,7 +27,7 @@ func (t *Task) ServesFrom(before *Task) int64 {
 // Before returns the task that the incumbent t has replaced, or nil. tasks are those of its slot, oldest first.
 func Before(tasks []Task, t *Task) (before *Task) {
 	for i := 0; i < len(tasks) && t != &tasks[i]; i++ {
-		if tasks[i].Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT {
+		if tasks[i].Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT && tasks[i].Desired != taskstate.Remove {
 			before = &tasks[i]
 		}
 	}

@@ -212,7 +212,8 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 	return false
 }
 
-// checkRevision checks that a new task has the target revision, or that of an incumbent of its slot.
+// checkRevision checks that a new task has the target revision, or that of an incumbent of its slot. In a paused update, a
+// slot whose incumbent was rejected may return to the revision that it has last started.
 func (h *history) checkRevision(plan SlotPlan) {
 	var last *Task
 	for i := range h.Tasks {
@@ -222,9 +223,22 @@ func (h *history) checkRevision(plan SlotPlan) {
 		}
 	}
 	paused := rollout.Of(h.Service).Paused
+	if paused && last != nil && last.Observed == taskstate.Rejected && plan.Create == h.lastStartedRevision(plan) {
+		return
+	}
 	if plan.Create != 0 && last != nil && plan.Create != last.Revision && (paused || plan.Create != h.Service.GetTarget()) {
 		h.t.Fatalf("a new task has revision %d in a slot of revision %d: %v", plan.Create, last.Revision, h.Service)
 	}
+}
+
+// lastStartedRevision returns the revision of the newest task in the slot of a plan whose program can have run, or 0.
+func (h *history) lastStartedRevision(plan SlotPlan) uint64 {
+	for _, t := range slices.Backward(h.Tasks) {
+		if sameSlot(t, Task{Slot: plan.Slot, Node: plan.Node}) && !t.NeverStarted() {
+			return t.Revision
+		}
+	}
+	return 0
 }
 
 // checkEvidence checks that a revision becomes current only if it can run, or the service has no task.

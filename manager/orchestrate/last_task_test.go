@@ -216,7 +216,7 @@ func (h *history) checkLastTask(r Result, before map[uint64]bool) {
 			switch {
 			case u.Desired == taskstate.Remove && before[t.Slot], stopsSlot && !n.drained() && rollout.Of(h.Service).Policy.GetParallelism() == 0:
 				return // scaling and an update of all slots may stop the task that another stop of the plan has left
-			case stopsSlot && (!n.drained() || n.LeaveBy > h.Now.UnixNano()):
+			case stopsSlot && !h.followsCrashes(t) && (!n.drained() || n.LeaveBy > h.Now.UnixNano()):
 				stopped = t
 			}
 		}
@@ -248,5 +248,16 @@ func TestATaskBetweenTwoCrashesIsNotAvailable(t *testing.T) {
 	} {
 		tt.svc, tt.with = cmp.Or(tt.svc, svc(2, updating())), stateful
 		checkHandover(t, tt)
+	}
+	starting := looping(0)
+	starting[2].Observed, starting[2].RanAt = taskstate.Starting, 0
+	for name, tt := range map[string]struct {
+		tasks  []Task
+		needed bool
+	}{"starting": {starting, true}, "running": {looping(1), true}, "recovered": {looping(10), false}} {
+		crashed := tt.tasks[1].ID
+		if r := checkHandover(t, handoverCase{name: name, svc: svc(2), tasks: tt.tasks}); slices.Contains(r.Needed, crashed) != tt.needed {
+			t.Errorf("%s: the needed tasks are %v, want the last crash among them: %v", name, r.Needed, tt.needed)
+		}
 	}
 }

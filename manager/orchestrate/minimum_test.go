@@ -216,11 +216,17 @@ func (h *history) checkMinimum(r Result, before map[uint64]bool) {
 			t := h.task(u.Task)
 			n := h.Nodes[t.Node]
 			served, forced := taskstate.Available(t.Observed, t.Readiness) && n.ready(), n.drained() && n.Forced
-			if u.Desired == taskstate.Shutdown && served && before[t.Slot] && !after[t.Slot] && !forced {
+			if u.Desired == taskstate.Shutdown && served && before[t.Slot] && !after[t.Slot] && !forced && !h.followsCrashes(t) {
 				h.t.Fatalf("the stop of %+v leaves %d available tasks, want at least %d: %s", t, len(after), h.Service.GetSpec().GetMinAvailable(), show(r))
 			}
 		}
 	}
+}
+
+// followsCrashes reports whether t has run for less than 30 s in a slot with at least two failed tasks. No minimum protects it.
+func (h *history) followsCrashes(t *Task) bool {
+	failed := h.count(func(o Task) bool { return sameSlot(o, *t) && o.Revision == t.Revision && o.EndedByItself() })
+	return failed > 1 && h.Now.UnixNano()-t.RanAt < 30*second
 }
 
 // checkBlock checks, at rest, that an update of working tasks that lacks a spare task says so.

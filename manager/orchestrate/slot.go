@@ -75,9 +75,7 @@ func (p *planner) group() {
 // readSlot classifies the tasks of s, and finds those that have a part in it.
 func (p *planner) readSlot(s *plannedSlot) {
 	s.Slot = p.reader.Read(s.tasks)
-	if t := s.Incumbent; t.Available() {
-		t.BetweenCrashes = !p.reached(t.ServesFrom(slot.Before(s.tasks, t)))
-	}
+	p.readCrashLoop(s)
 	p.evacuate(s)
 	p.replaceKept(s)
 	for i := range s.tasks {
@@ -87,6 +85,20 @@ func (p *planner) readSlot(s *plannedSlot) {
 		if t.Placed() && !t.Held() && t != s.Incumbent && t != s.Successor {
 			s.stopping = true // planSlot shuts it down
 		}
+	}
+}
+
+// readCrashLoop sets BetweenCrashes in the incumbent of s. The task before it shows the loop, so it is needed until the loop is over.
+func (p *planner) readCrashLoop(s *plannedSlot) {
+	t := s.Incumbent
+	if t == nil || t.Ended() {
+		return
+	}
+	before := slot.Before(s.tasks, t)
+	from := t.ServesFrom(before)
+	t.BetweenCrashes = t.Available() && !p.reached(from)
+	if t.BetweenCrashes || from != 0 && !t.Available() {
+		p.keep(before)
 	}
 }
 
