@@ -14,6 +14,8 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); name="$(1)" status=0 TIMEFORMAT='%
 
 # Root can install all that tests need, so an unmet need is a failure. See internal/testenv.
 export SKEP_TEST_STRICT ?= $(if $(filter 0,$(shell id -u)),1)
+# The property tests draw the same cases in each run. With 0, as in the long tests, they draw other ones each time.
+export RAPID_SEED ?= 1
 
 # gotest runs "go test" with the flags and packages that follow, and stores the results as $(1).json. The linter has the
 # analyzers of "go vet", which "go test" would otherwise run again. The timeout ends a package that hangs: beside other phases,

@@ -102,6 +102,7 @@ test-long-parts: ## list the parts of test-long
 	@printf '%s\n' $(LONG_PARTS)
 
 $(LONG_PARTS:%=test-long-%): export SKEP_TEST_LONG = 1
+$(LONG_PARTS:%=test-long-%): export RAPID_SEED = 0
 $(LONG_PARTS:%=test-long-%): test-long-%: as-root packages
 	@tools/packages.sh rpm=rpm
 	$(call forget-pass,$@,$(FAULTS))
