@@ -202,6 +202,8 @@ type explainer struct {
 	faults  map[id.ID][]string // of the container networks, by node
 	silent  map[id.ID]string   // errors of the nodes that did not answer
 	found   []finding
+	// status is that of the service that is explained, with its slots.
+	status *controlv1.ServiceStatus
 
 	certificates nodes.Certificates
 	usage        nodes.Usage

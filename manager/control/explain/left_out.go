@@ -8,7 +8,6 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -39,7 +38,7 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 		return
 	}
 	leftOut := make(map[id.ID]bool)
-	for _, s := range status.NewReader(e.snap).WithSlots(svc).GetSlots() {
+	for _, s := range e.status.GetSlots() {
 		if node := id.Of(s.GetNode()); s.GetLeftOut() && !explained[node] {
 			leftOut[node] = true
 		}

@@ -13,14 +13,15 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/control/volumes"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -47,6 +48,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 		e.serviceStorage(svc, left)
 		return
 	}
+	e.status = status.NewReader(e.snap).WithSlots(svc).ServiceStatus
 	e.update(svc, tasks)
 	e.blockedUpdate(svc)
 	e.blockedTasks(e.snap.TasksByService(id.Of(svc.GetId())))
@@ -71,6 +73,15 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.limitedPorts(svc)
 	e.unheldAddresses(svc)
 	e.unforwardedPorts(svc)
+	e.unexplainedState(name)
+}
+
+// unexplainedState adds the cause in the status if a service is not well and nothing else has been found.
+func (e *explainer) unexplainedState(name string) {
+	isUnwell := slices.Contains([]controlv1.ServiceStatus_State{servicestatus.Degraded, servicestatus.Down, servicestatus.Failed}, e.status.GetState())
+	if isUnwell && !slices.ContainsFunc(e.found, func(f finding) bool { return f.rank < rankNoted }) {
+		e.add(rankDegraded, name+": "+cmp.Or(e.status.GetCause(), "not all of its tasks run"), "ctl service ps --no-trunc "+name)
+	}
 }
 
 // awaitedVolume adds that the next run of a scheduled job will wait for its data. During a run, its tasks have that reason.
@@ -173,25 +184,23 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 		e.add(rankWaiting, fmt.Sprintf("%s: %s for %s", name, u.GetMessage(), e.duration(u.GetStartedAt())), "ctl service ps "+name, e.progress(svc, tasks)...)
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		e.add(rankNoted, fmt.Sprintf("%s: it was rolled back %s ago", name, e.duration(u.GetCompletedAt())), "ctl service ps --no-trunc "+name,
-			e.failureText(e.lastFailure(svc, func(t *store.Task) bool {
-				return t.Revision > svc.GetTarget() || orchestrate.TargetsPreviousRelease(svc) && t.Revision == svc.GetPrevious()
-			})))
+			e.failureText(e.updateFailure()))
 	}
 }
 
 // waitingCanaries adds that the update waits for a promotion, with the places of the canaries.
 func (e *explainer) waitingCanaries(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
-	canaries := e.updated(svc, tasks)
+	canaries := e.updated(tasks)
 	evidence := append([]string{fmt.Sprintf("%d of %d tasks run the new revision", len(canaries), len(tasks))}, e.places(canaries)...)
 	e.add(rankWaiting, fmt.Sprintf("%s: its canaries have waited for a promotion for %s", name, e.duration(svc.GetUpdate().GetWaitsSince())), "ctl service promote "+name,
 		append(evidence, fmt.Sprintf("ctl service rollback %s returns to the previous revision", name))...)
 }
 
 // updated returns those of the tasks that run the target revision of their service.
-func (e *explainer) updated(svc *modelv1.Service, tasks []*store.Task) []*store.Task {
+func (e *explainer) updated(tasks []*store.Task) []*store.Task {
 	runs := map[id.ID]bool{}
-	for _, s := range status.NewReader(e.snap).WithSlots(svc).GetSlots() {
+	for _, s := range e.status.GetSlots() {
 		runs[id.Of(s.GetTask())] = s.GetRunning() && !s.GetOutdated()
 	}
 	return slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !runs[t.ID] })
@@ -202,7 +211,7 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if moves := len(svc.GetMoves()); moves > 0 {
 		lines = append(lines, fmt.Sprintf("it moves %d of %d tasks", moves, len(tasks)))
 	} else {
-		done := e.updated(svc, tasks)
+		done := e.updated(tasks)
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
 	if n := rollout.Of(svc).Canaries; n > 0 {
@@ -229,10 +238,7 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 		evidence[0] += fmt.Sprintf(", and ctl service rollback %s returns to the previous revision", name)
 	}
 	command := "ctl service ps --no-trunc " + name
-	failed := e.lastFailure(svc, func(t *store.Task) bool {
-		return t.Revision == svc.GetTarget() && (t.ObservedAt >= svc.GetUpdate().GetStartedAt() || t.Withdrawn())
-	})
-	if failed != nil {
+	if failed := e.updateFailure(); failed != nil {
 		evidence = append([]string{e.failureText(failed)}, evidence...)
 		command = e.errorCommand(failed)
 		if old := e.incumbent(failed); e.serves(old) {
@@ -243,15 +249,9 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
 }
 
-// lastFailure returns the newest task of a service that has failed, or was rejected or withdrawn, and for which ok holds, or nil.
-func (e *explainer) lastFailure(svc *modelv1.Service, ok func(*store.Task) bool) (failed *store.Task) {
-	for t := range e.snap.TasksByService(id.Of(svc.GetId())) {
-		hasFailed := t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected || t.Readiness().GetWithdrawn()
-		if hasFailed && ok(t) && (failed == nil || t.CreatedIndex > failed.CreatedIndex) {
-			failed = t
-		}
-	}
-	return failed
+// updateFailure returns the task for which the update was paused or rolled back, or nil.
+func (e *explainer) updateFailure() *store.Task {
+	return e.snap.Task(id.Of(e.status.GetUpdateFailure().GetTask()))
 }
 
 // failureText returns the name, the node and the error of t, or "" if it is nil.
