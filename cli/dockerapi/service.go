@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
@@ -186,7 +187,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 	out := swarm.Service{
 		ID: idText(svc.GetId()), Meta: dockerMeta(svc.GetMeta()), Spec: storedSpec(v, v.GetTemplate(), defaults),
 		UpdateStatus:  dockerUpdateStatus(svc),
-		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: v.GetDesired(), CompletedTasks: v.GetCompleted()},
+		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: formatter.DesiredTasks(v), CompletedTasks: v.GetCompleted()},
 	}
 	spelled := spellingOf(v)
 	out.PreviousSpec = previousSpec(v, spelled, defaults)

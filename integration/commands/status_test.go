@@ -2,12 +2,18 @@ package commands
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/dockerapi"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/manager/stats"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -230,6 +236,9 @@ func checkViews(s *clitest.Swarm, want situation) {
 	if got := strings.TrimSpace(s.Ctl("service ls --filter name=s_app --format {{.Replicas}}")); got != want.replicas {
 		s.Errorf("service ls shows %q, want %q", got, want.replicas)
 	}
+	if got := dockerReplicas(s); !strings.HasPrefix(want.replicas, got) && !strings.Contains(want.replicas, "completed") {
+		s.Errorf("Docker's API has %s tasks, want %s", got, want.replicas)
+	}
 	counts := stats.CountObjects(s.Snapshot(), s.Snapshot().Now())
 	if missing, down := counts.MissingTasks["s_app"], counts.DownServices["s_app"] == 1; missing != want.missing || down != want.down {
 		s.Errorf("the metrics have %d missing tasks and down %v, want %d and %v", missing, down, want.missing, want.down)
@@ -241,6 +250,25 @@ func checkViews(s *clitest.Swarm, want situation) {
 	if got := s.RunLine("explain s_app"); !isWell && strings.Contains(got.Out, "no fault found") {
 		s.Errorf("want a finding, got %v", got)
 	}
+}
+
+// dockerReplicas returns the column that "docker service ls" would show for s_app.
+func dockerReplicas(s *clitest.Swarm) string {
+	cc, err := rpc.DialUnix(clitest.Socket, rpc.WithDialer(s.Dial)...)
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer cc.Close()
+	answer := httptest.NewRecorder()
+	dockerapi.New(dockerapi.Config{Control: controlv1.NewControlClient(cc), Log: slog.New(slog.DiscardHandler)}).Handler().
+		ServeHTTP(answer, httptest.NewRequestWithContext(s.Context(), http.MethodGet, `/v1.44/services?status=true&filters={"name":["s_app"]}`, nil))
+	var services []struct {
+		ServiceStatus struct{ RunningTasks, DesiredTasks int }
+	}
+	if err := json.Unmarshal(answer.Body.Bytes(), &services); err != nil || len(services) != 1 {
+		s.Fatalf("Docker's API has answered %s: %v", answer.Body, err)
+	}
+	return fmt.Sprintf("%d/%d", services[0].ServiceStatus.RunningTasks, services[0].ServiceStatus.DesiredTasks)
 }
 
 // isBetweenCrashes reports whether a task of a crash loop runs at the moment.
