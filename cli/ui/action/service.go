@@ -56,10 +56,10 @@ var restart = &Action{
 		v := t.Service
 		p := Plan{Question: "Restart " + v.Name + "?", Verb: "Restart", Command: "ctl service update --force " + v.Name, Version: version(v)}
 		p.Number = v.GetTemplate().GetForce() + 1 // from the form, so that a double click sends the same request twice
-		if p.Effects = replacement(v.Wanted(), v.Spec().GetUpdate()); v.IsJob() {
+		if p.Effects = replacement(v, v.Wanted(), v.Spec().GetUpdate()); v.IsJob() {
 			p.Effects = []Effect{{Moves, "A new run starts."}}
 		} else if n := v.Canaries(); n > 0 {
-			p.Effects = append(replacement(min(n, v.Wanted()), v.Spec().GetUpdate()), Effect{Fact, "Only the canaries restart before the promotion."})
+			p.Effects = append(replacement(v, min(n, v.Wanted()), v.Spec().GetUpdate()), Effect{Fact, "Only the canaries restart before the promotion."})
 		}
 		return p
 	}),
@@ -83,7 +83,7 @@ var rollBack = &Action{
 		}
 		return Plan{
 			Question: fmt.Sprintf("Roll back %s to %s?", v.Name, to), Verb: "Roll back", Command: "ctl service rollback " + v.Name, Version: version(v),
-			Effects: append(returning(v), replacement(v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback())...),
+			Effects: append(returning(v), replacement(v, v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback())...),
 		}
 	}),
 	Do: update(setRollback),
@@ -122,7 +122,7 @@ var promote = &Action{
 		return Plan{
 			Question: fmt.Sprintf("Give version %s to all tasks of %s?", summary.ServiceVersion(v), v.Name), Verb: "Promote", Command: "ctl service promote " + v.Name,
 			Version: version(v), Number: v.GetService().GetTarget(), // the managers refuse a revision that the user has not seen
-			Effects: replacement(max(0, v.Wanted()-v.Canaries()), rollout.Of(v.GetService()).Policy),
+			Effects: replacement(v, max(0, v.Wanted()-v.Canaries()), rollout.Of(v.GetService()).Policy),
 		}
 	}),
 	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
@@ -243,8 +243,8 @@ func update(fill edit) func(context.Context, controlv1.ControlClient, Target, Fo
 	}
 }
 
-// replacement returns how a number of tasks is replaced.
-func replacement(tasks int, policy *modelv1.UpdateConfig) []Effect {
+// replacement returns how a number of the tasks of a service is replaced.
+func replacement(v *state.Service, tasks int, policy *modelv1.UpdateConfig) []Effect {
 	if tasks <= 0 {
 		return []Effect{{Fact, "No task is replaced."}}
 	}
@@ -256,6 +256,8 @@ func replacement(tasks int, policy *modelv1.UpdateConfig) []Effect {
 	switch {
 	case policy.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST:
 		return []Effect{pace, {Fact, "Each new task starts before the old one stops."}}
+	case atOnce >= tasks && tasks > 1 && !v.Spec().GetMayStopLastTask():
+		return []Effect{pace, {Risk, "They stop before the new ones start, except for the last available task."}}
 	case atOnce == 0 || atOnce >= tasks:
 		return []Effect{pace, {Risk, summary.Verb(tasks, "It stops before the new one starts.", "They stop before the new ones start.")}}
 	}
