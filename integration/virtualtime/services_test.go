@@ -42,6 +42,7 @@ func TestServicesConvergeAfterARandomHistory(t *testing.T) {
 						h.step()
 						time.Sleep(time.Duration(h.rng.IntN(12000)) * time.Millisecond)
 						j.review()
+						h.checkStatus()
 					}
 					j.checkRest(h.anyManager(), h.works)
 				}
