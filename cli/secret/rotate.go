@@ -18,7 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/rollout"
-	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicestatus"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -126,10 +126,7 @@ func awaitStragglers(ctx context.Context, c *cli.Context, api *conn.Conn, users 
 	}
 	services, err := conn.ListServicesWithStatus(ctx, api, filter)
 	for _, v := range services {
-		svc, status := v.GetService(), v.GetStatus()
-		update := rollout.Of(svc)
-		isBehind := status.GetUpdated() < status.GetReady() && !update.InProgress && !update.Paused
-		if !servicemode.IsJob(svc.GetSpec()) && (status.GetLeftOut() > 0 || isBehind) {
+		if svc := v.GetService(); servicestatus.Stragglers(svc, v.GetStatus()) > 0 {
 			err = converge.AndThen(ctx, err, func() error {
 				return converge.Wait(ctx, c, api, formatter.ID(svc.GetId()), svc.GetSpec().GetName(), progress.Goal{})
 			})

@@ -39,21 +39,27 @@ func supply(ctx context.Context, c *cli.Context, api *conn.Conn, data []byte) er
 		s.Info("secret %s has this data already, nothing was changed", name)
 	}
 	s.Warnings(resp.GetWarnings())
-	if err := s.Println("%s", formatter.ID(resp.GetId())); err != nil || resp.GetUnchanged() || c.Bool("detach") {
+	if err := s.Println("%s", formatter.ID(resp.GetId())); err != nil || c.Bool("detach") {
 		return err
 	}
 	return awaitSupplied(ctx, api, name, resp.GetId())
 }
 
-// awaitSupplied waits for the end of the rotation to the version next. It returns an error unless that version has the name.
+// awaitSupplied waits for the end of the rotation to the version next. It returns an error unless that version has the name
+// and has reached all tasks.
 func awaitSupplied(ctx context.Context, api *conn.Conn, name string, next []byte) error {
 	inspect := "ctl secret inspect --pretty " + name
 	api.Background(inspect)
 	api.Waiting("the rotation of secret %s to end", name)
 	last, err := pollRotation(ctx, api, name, func(r *modelv1.FileRotation) bool { return hasEnded(r) || !bytes.Equal(r.GetNext(), next) })
 	switch {
-	case err != nil || bytes.Equal(last.GetId(), next):
+	case err != nil:
 		return err
+	case bytes.Equal(last.GetId(), next) && last.GetStragglers() > 0:
+		err := fmt.Errorf("secret %s has not reached %s, for example on a node that is down or paused", name, formatter.Count(last.GetStragglers(), "task"))
+		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: "an operator sees the nodes with: ctl explain", Err: err}
+	case bytes.Equal(last.GetId(), next):
+		return nil
 	case bytes.Equal(last.GetRotation().GetNext(), next):
 		return iostreams.WithHint(fmt.Errorf("secret %s was not changed: the update of a service failed, and all return to the former version", name),
 			"an operator sees the reason with: "+inspect)

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -190,4 +191,16 @@ func DescribeLeftOut(s *controlv1.ServiceStatus) string {
 		text += fmt.Sprintf("; and %d more", more)
 	}
 	return text
+}
+
+// Stragglers returns the number of slots that no update in progress will give the target revision: those that are left out, and
+// those that still run an earlier one. A job has none, because its next run uses the target.
+func Stragglers(svc *modelv1.Service, s *controlv1.ServiceStatus) uint64 {
+	switch update := rollout.Of(svc); {
+	case servicemode.IsJob(svc.GetSpec()):
+		return 0
+	case update.InProgress || update.Paused:
+		return s.GetLeftOut()
+	}
+	return s.GetLeftOut() + s.GetReady() - s.GetUpdated()
 }

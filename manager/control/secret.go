@@ -3,6 +3,9 @@ package control
 import (
 	"context"
 
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/servicestatus"
+	"github.com/skep-project/skep/manager/control/status"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -47,14 +50,22 @@ func (s *Server) RotateSecret(ctx context.Context, msg *controlv1.RotateSecretRe
 
 // GetSecretRotation returns the rotation of a secret that is in progress or has failed.
 func (s *Server) GetSecretRotation(ctx context.Context, msg *controlv1.GetSecretRotationRequest) (*controlv1.GetSecretRotationResponse, error) {
-	f, err := secrets.findToRotate(ctx, s.snapshot(), msg.GetRef())
+	snap := s.snapshot()
+	f, err := secrets.findToRotate(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
+	resp := &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: f.GetRotation()}
 	if onlySupplies(ctx) {
-		return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: rotationForSupplier(f.GetRotation())}, nil
+		resp.Rotation = rotationForSupplier(f.GetRotation())
 	}
-	return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: f.GetRotation()}, nil
+	if !filespec.IsRotating(f) {
+		statuses := status.NewReader(snap)
+		for _, u := range secrets.users(snap, secrets.versions(snap, f)) {
+			resp.Stragglers += servicestatus.Stragglers(u.service, statuses.Of(u.service).ServiceStatus)
+		}
+	}
+	return resp, nil
 }
 
 // RemoveSecret removes a secret that no service uses.

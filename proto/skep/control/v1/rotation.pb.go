@@ -7,12 +7,14 @@
 package controlv1
 
 import (
-	v1 "github.com/skep-project/skep/proto/skep/model/v1"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+
+	v1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
@@ -213,7 +215,9 @@ type GetSecretRotationResponse struct {
 	// Id of the version that has the name.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Its rotation, in progress or failed. For a supplier, it names no service and no user. Absent: there is none.
-	Rotation      *v1.FileRotation `protobuf:"bytes,2,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	Rotation *v1.FileRotation `protobuf:"bytes,2,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	// Without a rotation: the number of tasks of its services that were left out, or still have an earlier version of their service.
+	Stragglers    uint64 `protobuf:"varint,3,opt,name=stragglers,proto3" json:"stragglers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +264,13 @@ func (x *GetSecretRotationResponse) GetRotation() *v1.FileRotation {
 		return x.Rotation
 	}
 	return nil
+}
+
+func (x *GetSecretRotationResponse) GetStragglers() uint64 {
+	if x != nil {
+		return x.Stragglers
+	}
+	return 0
 }
 
 type RotateConfigRequest struct {
@@ -467,10 +478,13 @@ const file_skep_control_v1_rotation_proto_rawDesc = "" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x1a\n" +
 	"\bwarnings\x18\x04 \x03(\tR\bwarnings\",\n" +
 	"\x18GetSecretRotationRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\"d\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\"\x84\x01\n" +
 	"\x19GetSecretRotationResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x127\n" +
-	"\brotation\x18\x02 \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\"Z\n" +
+	"\brotation\x18\x02 \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\x12\x1e\n" +
+	"\n" +
+	"stragglers\x18\x03 \x01(\x04R\n" +
+	"stragglers\"Z\n" +
 	"\x13RotateConfigRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
