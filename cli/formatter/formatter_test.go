@@ -141,6 +141,12 @@ func TestImage(t *testing.T) {
 		{"docker.io/library/alpine:3" + digest, false, "alpine:3"},
 		{"docker.io/library/alpine:3" + digest, true, "alpine:3" + digest},
 		{"registry.example/a/b" + digest, false, "registry.example/a/b" + digest},
+		{"registry.example:5000/b" + digest, false, "registry.example:5000/b" + digest},
+		{"registry.example/library/b:1", false, "registry.example/library/b:1"},
+		{"docker.io/grafana/loki:3", false, "grafana/loki:3"},
+		{"docker.io/library/a/b:3", false, "library/a/b:3"},
+		{"index.docker.io/library/alpine", false, "alpine"},
+		{"library/alpine", false, "alpine"},
 		{"Not An Image", false, "Not An Image"},
 	} {
 		if got := formatter.Image(tt.in, tt.whole); got != tt.want {

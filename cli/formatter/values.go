@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -114,20 +115,18 @@ func CPUs(nano int64) string {
 
 // Image returns the short form of an image reference, without the default registry. It
 // omits the digest unless digest is set or the image has no tag.
+//
+// It does not parse the reference, because that takes a tenth of the time of a list of services.
 func Image(image string, digest bool) string {
-	named, err := reference.ParseNormalizedNamed(image)
-	if err != nil {
-		return image
+	name, sum, hasDigest := strings.Cut(image, "@")
+	name = strings.TrimPrefix(strings.TrimPrefix(name, "index.docker.io/"), "docker.io/")
+	if strings.Count(name, "/") == 1 {
+		name = strings.TrimPrefix(name, "library/")
 	}
-	out := reference.FamiliarName(named)
-	tagged, hasTag := named.(reference.Tagged)
-	if hasTag {
-		out += ":" + tagged.Tag()
+	if hasTag := strings.Contains(path.Base(name), ":"); hasDigest && (digest || !hasTag) {
+		return name + "@" + sum
 	}
-	if d, ok := named.(reference.Digested); ok && (digest || !hasTag) {
-		return out + "@" + d.Digest().String()
-	}
-	return out
+	return name
 }
 
 // Repository splits an image reference into its short repository name and its tag.
