@@ -219,3 +219,21 @@ func TestASupplierWaitsForAnEarlierRotationAndReportsItsOwn(t *testing.T) {
 		check(t, supplier.Run("--context ann secret rotate key "+fileWith(t, "bad")), 1, "", "secret key was not changed", "ctl secret inspect --pretty key")
 	})
 }
+
+func TestTheRotationOfASupplierExitsWith4WhileANodeKeepsTheOldSecret(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{CA: true}, func(s *clitest.Swarm) {
+		s.Ctl("secret create key - <old")
+		s.Ctl("service create --secret key --mode global --name web alpine")
+		s.Ctl("node update --availability pause dev02")
+		supplier, rotate := clientOf(s, "--role supplier --secret key"), "--context ann secret rotate --if-changed key "+fileWith(t, "new")
+		for range 2 {
+			r := supplier.Run(rotate)
+			if check(t, r, 4, "", "secret key has not reached 1 task"); strings.Contains(r.Err, "web") {
+				t.Errorf("the supplier sees the service: %v", r)
+			}
+		}
+		s.Ctl("node update --availability drain dev02")
+		check(t, supplier.Run(rotate), 0, "")
+	})
+}
