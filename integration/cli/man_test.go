@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/testenv"
