@@ -1,6 +1,8 @@
 package dockerapi_test
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -11,10 +13,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -49,19 +50,18 @@ func (c client) dial() *net.UnixConn {
 // TestAProgramEndsWithItsClient closes first the input, after which the program continues, and then the connection.
 func TestAProgramEndsWithItsClient(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
+	s := clitest.InRealTime(t, clitest.Config{})
+	s.AddPing("")
 	asked, ended := make(chan struct{}), make(chan struct{})
-	s.Program = func(_ *controlv1.ExecStart, client clitest.ProgramStream) error {
+	s.Containers.Programs = map[string]clitest.Program{"sleep": func(ctx context.Context, p *clitest.Process) int32 {
 		defer close(ended)
 		for range asked {
-			if err := client.Send(&controlv1.ExecResponse{Stdout: []byte("here")}); err != nil {
-				return err
-			}
+			fmt.Fprint(p.Stdout, "here")
 		}
-		<-client.Context().Done()
-		return nil
-	}
-	c := newClient(t, s)
+		<-ctx.Done()
+		return 137
+	}}
+	c := newClient(s)
 	conn := c.dial()
 	output := c.start(c.createExec(`{"AttachStdout":true,"AttachStderr":true,"Cmd":["sleep","1d"]}`), conn)
 	if err := conn.CloseWrite(); err != nil {
@@ -89,13 +89,16 @@ func TestAProgramEndsWithItsClient(t *testing.T) {
 // does nothing for the client before.
 func TestManagersRefuseChangesOfAReader(t *testing.T) {
 	t.Parallel()
-	for path, method := range map[string]string{"/services/create": "CreateService", "/services/ping/update?version=1": "UpdateService", "/containers/ping.1/exec": "Exec"} {
-		s := clitest.ThreeManagers().AddPing()
-		s.Fail[method] = []error{rpc.Errorf(errdefs.ErrPermissionDenied, "the role operator is required")}
-		c := newClient(t, s, func(c *dockerapi.Config) { c.Role = modelv1.UserRole_USER_ROLE_VIEWER })
-		c.refused(c.send("POST", path, "no JSON", nil), 403, "the role operator is required")
-		if !slices.Equal(s.Calls, []string{method}) {
-			t.Errorf("%s: calls %v, want only %s", path, s.Calls, method)
+	inSwarm(t, func(s *clitest.Swarm) {
+		s.AddPing("")
+		for path, method := range map[string]string{"/services/create": "CreateService", "/services/ping/update?version=1": "UpdateService", "/containers/ping.1/exec": "Exec"} {
+			s.ForgetCalls()
+			s.Fail(method, rpc.Errorf(errdefs.ErrPermissionDenied, "the role operator is required"))
+			c := newClient(s, func(c *dockerapi.Config) { c.Role = modelv1.UserRole_USER_ROLE_VIEWER })
+			c.refused(c.send("POST", path, "no JSON", nil), 403, "the role operator is required")
+			if !slices.Equal(s.Calls(), []string{method}) {
+				s.Errorf("%s: calls %v, want only %s", path, s.Calls(), method)
+			}
 		}
-	}
+	})
 }

@@ -6,12 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -35,37 +36,39 @@ var someDigest = "sha256:" + strings.Repeat("0", 64)
 
 func TestTheImageOfAContainerIsFoundByItsNames(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
-	s.Tasks[0].Image += "@" + someDigest
-	for _, n := range s.Nodes {
-		n.Node.Description.Architecture = "x86_64"
-	}
-	c := newClient(t, s)
-	got := c.imageOf("ping.1")
-	if got.ID != someDigest || got.Os != "linux" || got.Architecture != "amd64" || got.Config == nil ||
-		!slices.Equal(got.RepoTags, []string{"alpine:latest"}) || !slices.Equal(got.RepoDigests, []string{"alpine@" + someDigest}) {
-		t.Errorf("got %+v", got)
-	}
-	for ref, want := range map[string]string{someDigest: someDigest, "alpine@" + someDigest: someDigest, "docker.io/library/alpine:3.20": "alpine:3.20"} {
-		if c.send("GET", "/images/"+ref+"/json", "", &got); got.ID != want {
-			t.Errorf("%s: image %s, want %s", ref, got.ID, want)
+	inSwarm(t, func(s *clitest.Swarm) {
+		s.Registry.Push("alpine", clitest.Image{Digest: someDigest})
+		s.AddPing("")
+		s.Ctl("service create --quiet --update-monitor 1ms --name old alpine:3.20")
+		c := newClient(s)
+		got := c.imageOf("ping.1")
+		if got.ID != someDigest || got.Os != "linux" || got.Architecture != "amd64" || got.Config == nil ||
+			!slices.Equal(got.RepoTags, []string{"alpine:latest"}) || !slices.Equal(got.RepoDigests, []string{"alpine@" + someDigest}) {
+			s.Errorf("got %+v", got)
 		}
-	}
-	c.refused(c.send("GET", "/images/alpine:3/json", "", nil), 404, "No such image: alpine:3")
-	s.Edit(func(s *clitest.Swarm) { s.Fail["ListTasks"] = []error{rpc.Errorf(errdefs.ErrUnavailable, "no leader")} })
-	c.refused(c.send("GET", "/images/alpine:3.20/json", "", nil), 404, "No such image: alpine:3.20: no leader")
+		for ref, want := range map[string]string{someDigest: someDigest, "alpine@" + someDigest: someDigest, "docker.io/library/alpine:3.20": "alpine:3.20"} {
+			if c.send("GET", "/images/"+ref+"/json", "", &got); got.ID != want {
+				s.Errorf("%s: image %s, want %s", ref, got.ID, want)
+			}
+		}
+		c.refused(c.send("GET", "/images/alpine:3/json", "", nil), 404, "No such image: alpine:3")
+		s.Fail("ListTasks", rpc.Errorf(errdefs.ErrUnavailable, "no leader"))
+		c.refused(c.send("GET", "/images/alpine:3.20/json", "", nil), 404, "No such image: alpine:3.20: no leader")
+	})
 }
 
 // TestAnImageDoesNotHideTheServiceWithItsName: "docker inspect" takes the first type of object that has a name.
 func TestAnImageDoesNotHideTheServiceWithItsName(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
-	s.Services[0].Service.DockerSpelling = []byte(`{"Spec":{"TaskTemplate":{"ContainerSpec":{"Image":"alpine"}}}}`)
-	c := newClient(t, s)
-	c.refused(c.send("GET", "/images/alpine/json", "", nil), 404, "No such image: alpine")
-	if got := c.imageOf("ping.1"); got.ID != "alpine:latest" {
-		t.Errorf("got %+v, want alpine:latest", got)
-	}
+	inSwarm(t, func(s *clitest.Swarm) {
+		c := newClient(s)
+		c.send("POST", "/services/create", `{"Name":"ping","TaskTemplate":{"ContainerSpec":{"Image":"alpine"}}}`, new(any))
+		time.Sleep(time.Second)
+		c.refused(c.send("GET", "/images/alpine/json", "", nil), 404, "No such image: alpine")
+		if got := c.imageOf("ping.1"); got.ID != "alpine:latest" {
+			s.Errorf("got %+v, want alpine:latest", got)
+		}
+	})
 }
 
 func TestAWorkerHasTheImagesOfItsContainers(t *testing.T) {
@@ -77,30 +80,32 @@ func TestAWorkerHasTheImagesOfItsContainers(t *testing.T) {
 
 func TestAPullAnswersWithTheDigestOrTheErrorOfTheRegistry(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers()
-	s.Digests = map[string]string{"r.test/web:1": someDigest, "docker.io/library/busybox:latest": someDigest}
-	s.Private = map[string]string{"r.test/db:1": "db"}
-	c := newClient(t, s)
-	for query, name := range map[string]string{
-		"fromImage=r.test/web&tag=1": "r.test/web:1", "fromImage=r.test/web:1": "r.test/web:1", "fromImage=r.test/web:2&tag=1": "r.test/web:1",
-		"fromImage=busybox&tag=": "busybox:latest", "fromImage=busybox&tag=" + someDigest: "busybox@" + someDigest,
-	} {
-		want := `{"status":"Digest: ` + someDigest + `"}` + "\n" + `{"status":"Status: Found ` + name + `; the nodes pull it when their tasks need it"}` + "\n"
-		if w := c.send("POST", "/images/create?"+query, "", nil); w.Code != 200 || w.Body.String() != want {
-			t.Errorf("%s: %d %s, want %s", query, w.Code, w.Body, want)
+	inSwarm(t, func(s *clitest.Swarm) {
+		s.Registry.Push("r.test/web:1", clitest.Image{Digest: someDigest})
+		s.Registry.Push("busybox", clitest.Image{Digest: someDigest})
+		s.Registry.Push("r.test/db:1", clitest.Image{Digest: someDigest, User: "bee"})
+		c := newClient(s)
+		for query, name := range map[string]string{
+			"fromImage=r.test/web&tag=1": "r.test/web:1", "fromImage=r.test/web:1": "r.test/web:1", "fromImage=r.test/web:2&tag=1": "r.test/web:1",
+			"fromImage=busybox&tag=": "busybox:latest", "fromImage=busybox&tag=" + someDigest: "busybox@" + someDigest,
+		} {
+			want := `{"status":"Digest: ` + someDigest + `"}` + "\n" + `{"status":"Status: Found ` + name + `; the nodes pull it when their tasks need it"}` + "\n"
+			if w := c.send("POST", "/images/create?"+query, "", nil); w.Code != 200 || w.Body.String() != want {
+				s.Errorf("%s: %d %s, want %s", query, w.Code, w.Body, want)
+			}
 		}
-	}
-	c.refused(c.send("POST", "/images/create?fromImage=r.test/db&tag=1", "", nil), 400, "the registry refuses access")
-	for _, query := range []string{"fromImage=Web", "fromImage=web&tag=a/b", "fromImage=web&tag=sha256:0"} {
-		c.refused(c.send("POST", "/images/create?"+query, "", nil), 400, "invalid")
-	}
+		c.refused(c.send("POST", "/images/create?fromImage=r.test/db&tag=1", "", nil), 400, "registry r.test refuses")
+		for _, query := range []string{"fromImage=Web", "fromImage=web&tag=a/b", "fromImage=web&tag=sha256:0"} {
+			c.refused(c.send("POST", "/images/create?"+query, "", nil), 400, "invalid")
+		}
 
-	r := httptest.NewRequestWithContext(t.Context(), "POST", "/images/create?fromImage=r.test/web&tag=1", nil)
-	r.Header.Set(registry.AuthHeader, base64.URLEncoding.EncodeToString([]byte(`{"username":"bee","password":"honey"}`)))
-	c.handler.ServeHTTP(httptest.NewRecorder(), r)
-	if auth := s.ResolveAuth; auth.GetRegistry() != "r.test" || string(auth.GetPassword()) != "honey" {
-		t.Errorf("the managers got the credentials %v", auth)
-	}
+		r := httptest.NewRequestWithContext(s.Context(), "POST", "/images/create?fromImage=r.test/db&tag=1", nil)
+		r.Header.Set(registry.AuthHeader, base64.URLEncoding.EncodeToString([]byte(`{"username":"bee","password":"honey"}`)))
+		w := httptest.NewRecorder()
+		if c.handler.ServeHTTP(w, r); w.Code != 200 || !strings.Contains(w.Body.String(), someDigest) {
+			s.Errorf("with the login: %d %s", w.Code, w.Body)
+		}
+	})
 }
 
 // TestAWorkerAsksRegistriesItself: Portainer sends these requests to its agent on any node.

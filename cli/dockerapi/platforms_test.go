@@ -8,8 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	"github.com/skep-project/skep/cli/clitest"
 )
 
 func specWithPlatforms(image, platforms string) string {
@@ -21,7 +20,7 @@ func (c client) wantPlatforms(s *clitest.Swarm, stored, shown string) {
 	var got swarm.Service
 	c.send("GET", "/services/web", "", &got)
 	text, err := json.Marshal(got.Spec.TaskTemplate.Placement.Platforms)
-	if have := strings.Join(s.Services[0].GetTemplate().GetPlacement().GetPlatforms(), " "); err != nil || have != stored || string(text) != shown {
+	if have := strings.Join(s.View("web").GetTemplate().GetPlacement().GetPlatforms(), " "); err != nil || have != stored || string(text) != shown {
 		c.Errorf("the platforms are stored as %q and shown as %s (%v), want %q and %s", have, text, err, stored, shown)
 	}
 }
@@ -34,10 +33,11 @@ func TestPlatformsAreStoredAndReturnAsSent(t *testing.T) {
 		`[{"Architecture":"amd64","OS":"linux"},{"OS":"linux"}]`: "",
 		`[{"Architecture":"no such thing","OS":"linux"}]`:        "",
 	} {
-		s := clitest.ThreeManagers().AddNetworks()
-		c := newClient(t, s)
-		c.send("POST", "/services/create", specWithPlatforms("app:1", sent), &swarm.ServiceCreateResponse{})
-		c.wantPlatforms(s, want, sent)
+		inSwarm(t, func(s *clitest.Swarm) {
+			c := newClient(s)
+			c.send("POST", "/services/create", specWithPlatforms("app:1", sent), &swarm.ServiceCreateResponse{})
+			c.wantPlatforms(s, want, sent)
+		})
 	}
 }
 
@@ -50,19 +50,23 @@ func TestAnUpdateSendsPlatformsOnlyForTheirImage(t *testing.T) {
 	}{
 		{"app:1", "linux/arm64"}, {"app:2", ""}, {"app:2" + digest, "linux/arm64"},
 	} {
-		s := clitest.ThreeManagers().AddNetworks()
-		c := newClient(t, s)
-		c.send("POST", "/services/create", specWithPlatforms("app:1", arm), &swarm.ServiceCreateResponse{})
-		c.send("POST", fmt.Sprint("/services/web/update?version=", s.Services[0].GetService().GetMeta().GetVersion()), specWithPlatforms(tt.image, arm), &swarm.ServiceUpdateResponse{})
-		if got := s.Services[0].GetTemplate(); strings.Join(got.GetPlacement().GetPlatforms(), " ") != tt.want || !strings.HasSuffix(got.GetContainer().GetImage(), tt.image) {
-			t.Errorf("the template is %v, want %s for %q", got, tt.image, tt.want)
-		}
+		inSwarm(t, func(s *clitest.Swarm) {
+			c := newClient(s)
+			s.Registry.Push("app:2", clitest.Image{Digest: digest[1:], Platforms: []string{"linux/arm64"}})
+			c.send("POST", "/services/create", specWithPlatforms("app:1", arm), &swarm.ServiceCreateResponse{})
+			c.send("POST", fmt.Sprint("/services/web/update?version=", s.View("web").GetService().GetMeta().GetVersion()), specWithPlatforms(tt.image, arm), &swarm.ServiceUpdateResponse{})
+			if got := s.View("web").GetTemplate(); strings.Join(got.GetPlacement().GetPlatforms(), " ") != tt.want || !strings.HasSuffix(got.GetContainer().GetImage(), tt.image) {
+				s.Errorf("the template is %v, want %s for %q", got, tt.image, tt.want)
+			}
+		})
 	}
 }
 
 func TestThePlatformsThatCtlHasStoredAreReturned(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers().AddNetworks()
-	s.Add(&modelv1.ServiceSpec{Name: "web"}, &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "app:1"}, Placement: &modelv1.Placement{Platforms: []string{"linux/arm64"}}})
-	newClient(t, s).wantPlatforms(s, "linux/arm64", `[{"Architecture":"arm64","OS":"linux"}]`)
+	inSwarm(t, func(s *clitest.Swarm) {
+		s.Registry.Push("app:1", clitest.Image{Digest: someDigest, Platforms: []string{"linux/arm64"}})
+		s.Ctl("service create --detach --name web app:1")
+		newClient(s).wantPlatforms(s, "linux/arm64", `[{"Architecture":"arm64","OS":"linux"}]`)
+	})
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/inventory"
 	"github.com/skep-project/skep/agent/worker"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -128,7 +128,7 @@ func (n *fakeNode) ReadLogs(_ context.Context, req *localv1.ReadLogsRequest, sen
 func (n *fakeNode) atSocket(t *testing.T, role modelv1.UserRole) client {
 	t.Helper()
 	n.socket = role
-	return newClient(t, clitest.ThreeManagers(), func(cfg *dockerapi.Config) { cfg.Control, cfg.Node, cfg.Role, cfg.OwnVolumes = nil, n, role, true })
+	return clientOf(t, dockerapi.Config{Node: n, Role: role, OwnVolumes: true})
 }
 
 func TestAWorkerDescribesItselfAndItsContainers(t *testing.T) {
@@ -211,29 +211,28 @@ func TestAWorkerRefusesTheLogsOfAContainerThatHasNone(t *testing.T) {
 // TestEventsAtAManagerHaveTheLabelsOfItsOwnContainers: a collector sends the same request on every node.
 func TestEventsAtAManagerHaveTheLabelsOfItsOwnContainers(t *testing.T) {
 	t.Parallel()
-	n, s := newFakeNode(), clitest.ThreeManagers()
-	n.role, n.socket = modelv1.Role_ROLE_MANAGER, modelv1.UserRole_USER_ROLE_VIEWER
-	event := func(task id.ID, action string) *controlv1.WatchEventsResponse {
-		return &controlv1.WatchEventsResponse{Index: 2, Events: []*controlv1.Event{
-			{Type: "task", Action: action, Id: task.Bytes(), Name: "web.1", Attributes: map[string]string{"service": "web", "node": "m1"}},
-		}}
-	}
-	started, removed := n.containers[0], n.containers[1]
-	s.EventMessages = []*controlv1.WatchEventsResponse{{Index: 1}, event(id.New(), "running"), event(started.Spec.Task, "running"), event(removed.Spec.Task, "destroy")}
-	changing := &changingNode{fakeNode: n, before: []worker.Container{removed}}
-	n.containers = []worker.Container{started}
-	c := newClient(t, s, func(cfg *dockerapi.Config) { cfg.Node, cfg.Role = changing, n.socket })
-	var got []string
-	for dec := json.NewDecoder(c.send("GET", "/events?filters="+escape(`{"label":["team=shop"]}`), "", nil).Body); dec.More(); {
-		var e events.Message
-		if err := dec.Decode(&e); err != nil {
-			t.Fatal(err)
+	inSwarm(t, func(s *clitest.Swarm) {
+		const create = "service create --quiet --update-monitor 1ms --constraint node.hostname==dev01 --name "
+		n := newFakeNode()
+		n.role, n.socket = modelv1.Role_ROLE_MANAGER, modelv1.UserRole_USER_ROLE_VIEWER
+		started, removed := n.containers[0], n.containers[1]
+		s.Ctl(create + "old nginx")
+		since := nextSecond()
+		s.Ctl(create + "web --replicas 2 nginx") // the node does not know web.2
+		started.Spec.Task, removed.Spec.Task = s.RunningTask("web.1").ID, s.RunningTask("old.1").ID
+		s.Ctl("service rm old")
+		s.Await("the deletion of old.1", func() bool { return s.Snapshot().Task(removed.Spec.Task) == nil })
+		changing := &changingNode{fakeNode: n, before: []worker.Container{removed}}
+		n.containers = []worker.Container{started}
+		c := newClient(s, func(cfg *dockerapi.Config) { cfg.Node, cfg.Role = changing, n.socket })
+		var got []string
+		for _, e := range c.events("since=" + since + "&until=" + nextSecond() + "&filters=" + escape(`{"label":["team=shop"]}`)) {
+			got = append(got, fmt.Sprint(e.Action, " ", e.Actor.Attributes["image"], " on ", e.Actor.Attributes["node"]))
 		}
-		got = append(got, fmt.Sprint(e.Action, " ", e.Actor.Attributes["image"], " on ", e.Actor.Attributes["node"]))
-	}
-	if want := []string{"start nginx:latest on m1", "destroy nginx:latest on m1"}; !slices.Equal(got, want) {
-		t.Errorf("got the events %q, want %q", got, want)
-	}
+		if want := []string{"start nginx:latest on dev01", "destroy nginx:latest on dev01"}; !slices.Equal(got, want) {
+			s.Errorf("got the events %q, want %q", got, want)
+		}
+	})
 }
 
 // A changingNode has other containers in its first answer.

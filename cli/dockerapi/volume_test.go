@@ -1,65 +1,36 @@
 package dockerapi_test
 
 import (
-	"context"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/volume"
-	"google.golang.org/grpc"
 
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
-	clitest "github.com/skep-project/skep/cli/faketest"
-	"github.com/skep-project/skep/internal/id"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// firstManager resolves the node "self" to dev01, which the simulated swarm does not do in filters and volumes.
-type firstManager struct {
-	controlv1.ControlClient
-	id id.ID
-}
-
-func (m firstManager) ListVolumes(ctx context.Context, req *controlv1.ListVolumesRequest, _ ...grpc.CallOption) (*controlv1.ListVolumesResponse, error) {
-	if slices.Equal(req.GetFilter().GetNodes(), []string{"self"}) {
-		req.Filter.Nodes = []string{"dev01"}
-	}
-	return m.ControlClient.ListVolumes(ctx, req)
-}
-
-func (m firstManager) ListTasks(ctx context.Context, req *controlv1.ListTasksRequest, _ ...grpc.CallOption) (*controlv1.ListTasksResponse, error) {
-	if slices.Equal(req.GetFilter().GetNodes(), []string{"self"}) {
-		req.Filter.Nodes = []string{m.id.String()}
-	}
-	return m.ControlClient.ListTasks(ctx, req)
-}
-
-func (m firstManager) GetVolume(ctx context.Context, req *controlv1.GetVolumeRequest, _ ...grpc.CallOption) (*controlv1.GetVolumeResponse, error) {
-	req.Ref = strings.Replace(req.GetRef(), "self/", "dev01/", 1)
-	return m.ControlClient.GetVolume(ctx, req)
-}
-
 // atManager returns a client of a socket of dev01 with the role admin.
-func atManager(t *testing.T, s *clitest.Swarm, edits ...func(*dockerapi.Config)) client {
-	t.Helper()
+func atManager(s *clitest.Swarm, edits ...func(*dockerapi.Config)) client {
+	s.Helper()
 	n := newFakeNode()
-	n.id, n.role, n.socket = id.ID(clitest.ID("dev01")), modelv1.Role_ROLE_MANAGER, modelv1.UserRole_USER_ROLE_ADMIN
-	return newClient(t, s, append(edits, func(cfg *dockerapi.Config) {
-		cfg.Control, cfg.Node, cfg.Role = firstManager{cfg.Control, n.id}, n, n.socket
+	n.id, n.role, n.socket = swarmtest.Num(1), modelv1.Role_ROLE_MANAGER, modelv1.UserRole_USER_ROLE_ADMIN
+	return newClient(s, append(edits, func(cfg *dockerapi.Config) {
+		cfg.Node, cfg.Role = n, n.socket
 	})...)
 }
 
-// withVolumes returns a swarm in which dev01 has the volumes cache and data, and dev02 has data and db.
-func withVolumes() *clitest.Swarm {
-	s := clitest.ThreeManagers()
-	s.AddVolume(0, "cache", 1)
-	s.AddVolume(0, "data", 2)
-	s.AddVolume(1, "data", 4)
-	s.AddVolume(1, "db", 8)
-	return s
+// addVolumes gives dev01 the volumes cache and data, and dev02 data and db.
+func addVolumes(s *clitest.Swarm) {
+	s.AddVolume(1, &modelv1.NodeVolume{Name: "cache", Size: 1})
+	s.AddVolume(1, &modelv1.NodeVolume{Name: "data", Size: 2})
+	s.AddVolume(2, &modelv1.NodeVolume{Name: "data", Size: 4})
+	s.AddVolume(2, &modelv1.NodeVolume{Name: "db", Size: 8})
 }
 
 // hasVolumes checks the names that a request for the list of volumes returns.
@@ -85,65 +56,80 @@ func (c client) removesVolume(ref string) {
 
 func TestASocketRemovesTheVolumeOfAnotherNodeOnlyWithItsNode(t *testing.T) {
 	t.Parallel()
-	c := atManager(t, withVolumes())
-	exact := id.ID(clitest.ID("dev02")).String() + "/db"
-	for _, path := range []string{"/volumes/db", "/volumes/db?force=1"} {
-		c.refused(c.send("DELETE", path, "", nil), 409, "its data is on node dev02, not on the node of this socket\nhint: to delete the data there: docker volume rm "+exact)
-	}
-	c.refused(c.send("DELETE", "/volumes/data", "", nil), 400, "ambiguous")
-	c.hasVolumes("", "cache", "dev01/data", "dev02/data", "db")
-	for _, ref := range []string{"cache", exact, "dev02/data", "nothing?force=1"} {
-		c.removesVolume(ref)
-	}
-	c.hasVolumes("", "data")
+	inSwarm(t, func(s *clitest.Swarm) {
+		addVolumes(s)
+		c := atManager(s)
+		exact := swarmtest.Num(2).String() + "/db"
+		for _, path := range []string{"/volumes/db", "/volumes/db?force=1"} {
+			c.refused(c.send("DELETE", path, "", nil), 409, "its data is on node dev02, not on the node of this socket\nhint: to delete the data there: docker volume rm "+exact)
+		}
+		c.refused(c.send("DELETE", "/volumes/data", "", nil), 400, "ambiguous")
+		c.hasVolumes("", "cache", "dev01/data", "dev02/data", "db")
+		for _, ref := range []string{"cache", exact, "dev02/data", "nothing?force=1"} {
+			c.removesVolume(ref)
+		}
+		c.hasVolumes("", "data")
+	})
 }
 
 func TestAVolumeIsListedWithTheIDOfANodeWhoseNameIsNotPlain(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"self", "a b;c", "dev01/x"} {
-		s := withVolumes()
-		s.Volumes[2].NodeName = name
-		newClient(t, s).hasVolumes("", "cache", "dev01/data", id.ID(clitest.ID("dev02")).String()+"/data", "db")
-	}
+	inSwarm(t, func(s *clitest.Swarm) {
+		addVolumes(s)
+		for _, name := range []string{"self", "a b;c", "dev01/x"} {
+			s.Describe(2, func(d *modelv1.NodeDescription) { d.Hostname = name })
+			newClient(s).hasVolumes("", "cache", "dev01/data", swarmtest.Num(2).String()+"/data", "db")
+		}
+	})
 }
 
 func TestTheRemovalOfAVolumeOfARemovedNodeNamesTheEndOfItsPin(t *testing.T) {
 	t.Parallel()
-	s := withVolumes()
-	s.Volumes[3].Pinned, s.Volumes[3].Fault = true, "its node was removed from the swarm"
-	c := atManager(t, s)
-	c.refused(c.send("DELETE", "/volumes/db", "", nil), 400, "its node was removed from the swarm\nhint: if its data is lost for good, end the pin: ctl volume unpin db")
+	inSwarm(t, func(s *clitest.Swarm) {
+		s.PutVolume(90, "db", 4, false)
+		if _, err := s.ReportCompromised("dev04", true); err != nil { // "node rm" refuses a node with data
+			s.Fatal(err)
+		}
+		s.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNode, Key: swarmtest.Num(4).Bytes()}}})
+		c := atManager(s)
+		c.refused(c.send("DELETE", "/volumes/db", "", nil), 400, "its node was removed from the swarm\nhint: if its data is lost for good, end the pin: ctl volume unpin db")
+	})
 }
 
 func TestOutsideOfADaemonAPlainNameRemovesTheVolumeOfAnyNode(t *testing.T) {
 	t.Parallel()
-	c := newClient(t, withVolumes())
-	c.removesVolume("db")
-	c.hasVolumes("", "cache", "dev01/data", "dev02/data")
+	inSwarm(t, func(s *clitest.Swarm) {
+		addVolumes(s)
+		c := newClient(s)
+		c.removesVolume("db")
+		c.hasVolumes("", "cache", "dev01/data", "dev02/data")
+	})
 }
 
 func TestASocketWithItsOwnVolumesReachesNoOthers(t *testing.T) {
 	t.Parallel()
-	s := withVolumes()
-	c := atManager(t, s, func(cfg *dockerapi.Config) { cfg.OwnVolumes = true })
-	c.hasVolumes("", "cache", "data")
-	var data volume.Volume
-	if c.send("GET", "/volumes/data", "", &data); data.Status["Node"] != "dev01" {
-		t.Errorf("got %+v, want the volume of dev01", data)
-	}
-	for _, method := range []string{"GET", "DELETE"} {
-		for _, ref := range []string{"db", "dev02/db", "dev02/data"} {
-			c.refused(c.send(method, "/volumes/"+ref, "", nil), 404, "not found")
+	inSwarm(t, func(s *clitest.Swarm) {
+		addVolumes(s)
+		c := atManager(s, func(cfg *dockerapi.Config) { cfg.OwnVolumes = true })
+		c.hasVolumes("", "cache", "data")
+		var data volume.Volume
+		if c.send("GET", "/volumes/data", "", &data); data.Status["Node"] != "dev01" {
+			s.Errorf("got %+v, want the volume of dev01", data)
 		}
-	}
-	c.removesVolume("data")
-	var pruned volume.PruneReport
-	if c.send("POST", "/volumes/prune?filters="+escape(`{"all":["1"]}`), "", &pruned); !slices.Equal(pruned.VolumesDeleted, []string{"cache"}) {
-		t.Errorf("pruned %q, want cache", pruned.VolumesDeleted)
-	}
-	if len(s.Volumes) != 2 || s.Volumes[0].GetNodeName() != "dev02" || s.Volumes[1].GetNodeName() != "dev02" {
-		t.Errorf("the swarm has %v, want both volumes of dev02", s.Volumes)
-	}
+		for _, method := range []string{"GET", "DELETE"} {
+			for _, ref := range []string{"db", "dev02/db", "dev02/data"} {
+				c.refused(c.send(method, "/volumes/"+ref, "", nil), 404, "not found")
+			}
+		}
+		c.removesVolume("data")
+		var pruned volume.PruneReport
+		if c.send("POST", "/volumes/prune?filters="+escape(`{"all":["1"]}`), "", &pruned); !slices.Equal(pruned.VolumesDeleted, []string{"cache"}) {
+			s.Errorf("pruned %q, want cache", pruned.VolumesDeleted)
+		}
+		if !slices.Equal(s.Volumes(), []string{"dev02/data", "dev02/db"}) {
+			s.Errorf("the swarm has %v, want both volumes of dev02", s.Volumes())
+		}
+	})
 }
 
 func TestAWorkerShowsItsVolumesAndRemovesNone(t *testing.T) {
@@ -162,11 +148,14 @@ func TestAWorkerShowsItsVolumesAndRemovesNone(t *testing.T) {
 
 func TestPrunedVolumesAreNamedWithTheirNodes(t *testing.T) {
 	t.Parallel()
-	var pruned volume.PruneReport
-	newClient(t, withVolumes()).send("POST", "/volumes/prune?filters="+escape(`{"all":["1"]}`), "", &pruned)
-	if want := []string{"dev01/cache", "dev01/data", "dev02/data", "dev02/db"}; !slices.Equal(pruned.VolumesDeleted, want) {
-		t.Errorf("got %q, want %q", pruned.VolumesDeleted, want)
-	}
+	inSwarm(t, func(s *clitest.Swarm) {
+		addVolumes(s)
+		var pruned volume.PruneReport
+		newClient(s).send("POST", "/volumes/prune?filters="+escape(`{"all":["1"]}`), "", &pruned)
+		if want := []string{"dev01/cache", "dev01/data", "dev02/data", "dev02/db"}; !slices.Equal(pruned.VolumesDeleted, want) {
+			s.Errorf("got %q, want %q", pruned.VolumesDeleted, want)
+		}
+	})
 }
 
 func TestContainersAreFoundByTheListedNameOfAVolume(t *testing.T) {
