@@ -353,12 +353,13 @@ func TestAProgramThatDoesNotStartSaysWhy(t *testing.T) {
 	for _, want := range []struct {
 		code int
 		text string
-	}{{126, "the role operator is required\r\nhint: ask an admin\r\n"}, {127, "exec: exec: \"nothing\": executable file not found in $PATH\r\n"}} {
+	}{{126, "the role operator is required\r\nhint: ask an admin\r\n"}, {127, "exec: \"nothing\": executable file not found in $PATH\r\n"}} {
 		id := c.createExec(request)
 		if _, stderr := c.attach(id, ""); stderr != want.text || c.exitCode(id) != want.code {
 			t.Errorf("%q and the exit code %d, want %q and %d", stderr, c.exitCode(id), want.text, want.code)
 		}
 	}
+	c.refused(c.send("POST", "/exec/"+c.createExec(request)+"/start", `{"Detach":true}`, nil), 400, `exec: "nothing": executable file not found`)
 	id := c.createExec(`{"Cmd":["true"]}`)
 	if w := c.send("POST", "/exec/"+id+"/start", `{"Detach":true}`, nil); w.Code != 200 || c.exitCode(id) != 0 {
 		t.Errorf("in the background: %d %s", w.Code, w.Body)

@@ -275,8 +275,8 @@ func (e *execution) open(ctx context.Context, api controlv1.ControlClient, in co
 	if err != nil {
 		return nil, err
 	}
-	if text := first.GetExit().GetError(); text != "" && in.Detach {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "exec: %s", text)
+	if text := startFailure(first); text != "" && in.Detach {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", text)
 	}
 	e.mu.Lock()
 	e.stream = stream
@@ -334,8 +334,8 @@ func (e *execution) receive() (*controlv1.ExecResponse, error) {
 func (e *execution) write(conn io.Writer, m *controlv1.ExecResponse) error {
 	e.input.Confirm(m.GetStdinWritten())
 	errorText := m.GetStderr()
-	if text := m.GetExit().GetError(); text != "" {
-		errorText = append(errorText, "exec: "+text+"\r\n"...)
+	if text := startFailure(m); text != "" {
+		errorText = append(errorText, text+"\r\n"...)
 	}
 	for _, o := range []struct {
 		data   []byte
@@ -384,4 +384,13 @@ func (e *execution) sendInput(ctx context.Context, input io.Reader) {
 			return
 		}
 	}
+}
+
+// startFailure returns why a program did not start, or "". The errors of the runtime often begin with the operation already.
+func startFailure(m *controlv1.ExecResponse) string {
+	text := m.GetExit().GetError()
+	if text == "" {
+		return ""
+	}
+	return "exec: " + strings.TrimPrefix(text, "exec: ")
 }
