@@ -26,10 +26,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/skep-project/skep/cli"
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/integration/internal/freeport"
 	"github.com/skep-project/skep/integration/internal/rundir"
 	"github.com/skep-project/skep/internal/testenv"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
@@ -64,15 +65,19 @@ func TestSimulatedSwarm(t *testing.T) {
 		Dir:                 "testdata/words",
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
-			socket, stop, err := clitest.ThreeManagers().AddPing().Listen()
-			if err != nil {
-				return err
-			}
-			env.Defer(stop)
-			env.Setenv("CTL_HOST", "unix://"+socket)
+			env.Setenv("CTL_HOST", "unix://"+simulatedSwarm(t))
 			return nil
 		},
 	})
+}
+
+// simulatedSwarm starts a swarm with the managers dev01 to dev03, the worker dev10 and the service ping. It returns its socket.
+func simulatedSwarm(t *testing.T) string {
+	t.Helper()
+	s := clitest.InRealTime(t, clitest.Config{Managers: 3, Nodes: 4})
+	s.Describe(4, func(d *modelv1.NodeDescription) { d.Hostname = "dev10" })
+	s.AddPing("")
+	return s.Listen()
 }
 
 // TestMission shows what Skep exists for, with daemons of any user on the loopback interface.

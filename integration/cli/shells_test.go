@@ -5,7 +5,6 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	clitest "github.com/skep-project/skep/cli/faketest"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -17,12 +16,7 @@ func TestShells(t *testing.T) {
 		Dir:                 "testdata/shells",
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
-			socket, stop, err := clitest.ThreeManagers().AddPing().Listen()
-			if err != nil {
-				return err
-			}
-			env.Defer(stop)
-			env.Setenv("CTL_HOST", "unix://"+socket)
+			env.Setenv("CTL_HOST", "unix://"+simulatedSwarm(t))
 			env.Setenv("TERM", "dumb")
 			return nil
 		},

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli"
-	clitest "github.com/skep-project/skep/cli/faketest"
+	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
@@ -88,20 +88,20 @@ func (r release) serve(m *manager) *swarm {
 }
 
 // localDaemon returns the local API of the node self.
-func localDaemon(snap *store.Snapshot, self *modelv1.Node) *clitest.Swarm {
-	daemon := clitest.ThreeManagers()
-	info := daemon.Daemon
+func localDaemon(snap *store.Snapshot, self *modelv1.Node) *clitest.Daemon {
+	info := &localv1.InfoResponse{
+		State: localv1.State_STATE_ACTIVE, Role: modelv1.Role_ROLE_MANAGER, Leader: true, Running: 2, StateDir: "/var/lib/skep",
+		RaftTick: int64(50 * time.Millisecond), RaftHeartbeat: int64(100 * time.Millisecond), RaftElection: int64(600 * time.Millisecond),
+	}
 	info.Node, info.Cluster, info.Hostname, info.Address = self.GetId(), snap.Cluster().GetId(), self.GetDescription().GetHostname(), self.GetDescription().GetAddress()
-	info.ManagerAddresses, info.Description = nil, self.GetDescription()
+	info.Description = self.GetDescription()
 	for m := range snap.Members() {
 		info.ManagerAddresses = append(info.ManagerAddresses, m.GetAddress())
 	}
 	info.CertNotAfter, info.CertRenewAt = self.GetCurrent().GetNotAfter(), self.GetCurrent().GetNotAfter()-int64(72*time.Hour)
 	info.Version, info.FipsModule = self.GetDescription().GetVersion(), "v1.0.0"
 	info.Runtime = self.GetDescription().GetRuntime()
-	daemon.Images = []*localv1.Image{filled(&localv1.Image{Name: "alpine:latest"})}
-	daemon.NetworkCheck = filled(&localv1.CheckNetworkResponse{})
-	return daemon
+	return &clitest.Daemon{State: info, Images: []*localv1.Image{filled(&localv1.Image{Name: "alpine:latest"})}, Network: filled(&localv1.CheckNetworkResponse{})}
 }
 
 func nodeNamed(t testing.TB, snap *store.Snapshot, host string) *modelv1.Node {
