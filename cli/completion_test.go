@@ -47,7 +47,7 @@ func TestCompletion(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		front, back := s.Network("front").String()[:12], s.Network("back").String()[:12]
-		ping := s.Ctl("service create --quiet --update-monitor 0s --name ping --constraint node.role==manager --network front alpine")[:12]
+		ping := s.Ctl("service create --quiet --update-monitor 1ms --name ping --constraint node.role==manager --network front alpine")[:12]
 		for _, tt := range []struct{ line, want string }{
 			{"sw", "words swarm\tcreate, join, configure, leave, back up and restore a swarm"},
 			{"__c", ""},
@@ -162,7 +162,7 @@ func TestCompletionOffersTheIDOfANodeWhoseNameIsNotPlain(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		s.Describe(3, func(d *modelv1.NodeDescription) { d.Hostname = "w3$(true)" })
-		s.Ctl("service create --quiet --update-monitor 0s --name ping --mode global alpine")
+		s.Ctl("service create --quiet --update-monitor 1ms --name ping --mode global alpine")
 		if got := completions(s, "node rm "); !slices.ContainsFunc(got, func(l string) bool { return strings.HasPrefix(l, swarmtest.Num(3).String()+"\t") }) {
 			s.Errorf("got %q, want the id of the node", got)
 		}

@@ -20,7 +20,7 @@ import (
 func withWebTask(t *testing.T, test func(s *clitest.Swarm)) {
 	t.Helper()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
-		s.Ctl("service create --quiet --update-monitor 0s --name web nginx")
+		s.Ctl("service create --quiet --update-monitor 1ms --name web nginx")
 		test(s)
 	})
 }

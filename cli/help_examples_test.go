@@ -75,7 +75,7 @@ func prepareExample(s *clitest.Swarm, command string) {
 		s.Ctl("service create --detach --name web nginx:1.26")
 		s.Ctl("service update --detach --image nginx:1.27 web")
 	case command == "exec" || command == "explain" || strings.HasPrefix(command, "service "):
-		s.Ctl("service create --quiet --update-monitor 0s --name web nginx:1.27")
+		s.Ctl("service create --quiet --update-monitor 1ms --name web nginx:1.27")
 		succeed := func(context.Context, *clitest.Process) int32 { return 0 }
 		s.Containers.Programs = map[string]clitest.Program{"sh": succeed, "ls": succeed}
 		if command == "service logs" { // --follow ends with the service

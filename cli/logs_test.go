@@ -24,7 +24,7 @@ func logLine(at time.Duration, text string) *localv1.LogLine {
 func withLogs(t *testing.T, test func(s *clitest.Swarm)) {
 	t.Helper()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
-		s.Ctl("service create --quiet --update-monitor 0s --name web --replicas 10 --constraint node.hostname==dev02 --log-opt tag=web --log-opt labels=tier --container-label tier=front nginx")
+		s.Ctl("service create --quiet --update-monitor 1ms --name web --replicas 10 --constraint node.hostname==dev02 --log-opt tag=web --log-opt labels=tier --container-label tier=front nginx")
 		long, failed := logLine(3, "lo"), logLine(5, "fai\x1b[2Jled")
 		long.Partial, failed.Stderr = true, true
 		s.Print(s.RunningTask("web.1").ID, logLine(1, "\x1b[32mhello\x1b[0m\r"))
@@ -99,7 +99,7 @@ func TestServiceLogsContinueAtTheLastLine(t *testing.T) {
 func TestServiceLogsReportMissingNodes(t *testing.T) {
 	t.Parallel()
 	withLogs(t, func(s *clitest.Swarm) {
-		s.Ctl("service create --quiet --update-monitor 0s --name db --constraint node.hostname==dev03 postgres")
+		s.Ctl("service create --quiet --update-monitor 1ms --name db --constraint node.hostname==dev03 postgres")
 		s.Silence(3)
 		check(s.T, s.RunLine("service logs web db"), 4, "hello", "ctl: warning: the output of tasks on node dev03 is missing: node dev03 is down", "ctl: the output of some tasks is missing\n")
 	})

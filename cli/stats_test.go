@@ -13,8 +13,8 @@ import (
 func TestStatsPrintsTheUsageBetweenTwoMessages(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
-		s.Ctl("service create --quiet --update-monitor 0s --name web --constraint node.hostname==dev02 nginx")
-		s.Ctl("service create --quiet --update-monitor 0s --name db --constraint node.hostname==dev03 postgres")
+		s.Ctl("service create --quiet --update-monitor 1ms --name web --constraint node.hostname==dev02 nginx")
+		s.Ctl("service create --quiet --update-monitor 1ms --name db --constraint node.hostname==dev03 postgres")
 		s.Silence(3)
 		s.Containers.Usage = func(id.ID) exec.Usage {
 			cpu := time.Minute + time.Since(clitest.Epoch)*3/2
