@@ -9,11 +9,11 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicestatus"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -187,7 +187,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 	out := swarm.Service{
 		ID: idText(svc.GetId()), Meta: dockerMeta(svc.GetMeta()), Spec: storedSpec(v, v.GetTemplate(), defaults),
 		UpdateStatus:  dockerUpdateStatus(svc),
-		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: formatter.DesiredTasks(v), CompletedTasks: v.GetCompleted()},
+		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: servicestatus.DesiredTasks(v), CompletedTasks: v.GetCompleted()},
 	}
 	spelled := spellingOf(v)
 	out.PreviousSpec = previousSpec(v, spelled, defaults)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicestatus"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -39,19 +40,10 @@ func ServiceMode(v *controlv1.ServiceView) string {
 	return strings.ReplaceAll(servicemode.Name(v.GetService().GetSpec()), "-", " ")
 }
 
-// DesiredTasks returns the number of tasks that a service should run. A global service should run one also on the nodes that it
-// leaves out. For a job, these nodes count among the completions.
-func DesiredTasks(v *controlv1.ServiceView) uint64 {
-	if servicemode.IsJob(v.GetService().GetSpec()) {
-		return v.GetDesired()
-	}
-	return v.GetDesired() + v.GetLeftOut()
-}
-
 // replicas formats "running/desired", the limit per node if there is one, the progress of a job,
 // and whether the service is being removed.
 func replicas(v *controlv1.ServiceView) string {
-	text := fmt.Sprintf("%d/%d", v.GetRunning(), DesiredTasks(v))
+	text := fmt.Sprintf("%d/%d", v.GetRunning(), servicestatus.DesiredTasks(v))
 	if n := v.GetTemplate().GetPlacement().GetMaxReplicasPerNode(); n > 0 {
 		text += fmt.Sprintf(" (max %d per node)", n)
 	}

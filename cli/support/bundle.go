@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/report"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/version"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -172,7 +173,7 @@ func (b *bundle) readLists(ctx context.Context) (networks []*modelv1.Network, ta
 func (b *bundle) addExplanations(ctx context.Context) error {
 	var refs, complete []string
 	for _, v := range b.services {
-		if ref := formatter.ID(v.GetService().GetId()); v.GetRunning() < formatter.DesiredTasks(v) {
+		if ref := formatter.ID(v.GetService().GetId()); v.GetRunning() < servicestatus.DesiredTasks(v) {
 			refs = append(refs, ref)
 		} else {
 			complete = append(complete, ref)

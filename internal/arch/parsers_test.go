@@ -51,6 +51,7 @@ var unfuzzed = map[string]string{
 	"internal/verifier":                    "passes the answer of skep-verify to encoding/json",
 	"manager/control/lookup":               "reads the images of stored revisions, which package servicespec has validated",
 	"manager/control/swarmtest":            "used only by tests",
+	"manager/clustervolume/drivertest":     "used only by tests",
 	"manager/control/swarmcheck":           "reads the root certificate of the swarm",
 	"manager/stats":                        "reads the images of stored revisions, which package servicespec has validated",
 	"agent/freezer":                        "reads a duration that the daemon has passed to its own process",

@@ -103,3 +103,12 @@ func (f viewFacts) Template(svc *modelv1.Service, revision uint64) *modelv1.Task
 	}
 	return nil
 }
+
+// DesiredTasks returns the number of tasks that a service should run. A global service should run one also on the nodes that it
+// leaves out. For a job, these nodes count among the completions.
+func DesiredTasks(v *controlv1.ServiceView) uint64 {
+	if servicemode.IsJob(v.GetService().GetSpec()) {
+		return v.GetDesired()
+	}
+	return v.GetDesired() + v.GetLeftOut()
+}
