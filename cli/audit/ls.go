@@ -131,14 +131,34 @@ func (l *lister) flush() error {
 		return nil
 	case l.live && l.look.Format == "":
 		return writeLines(l.s.Out, rows)
+	case l.look.Format == "" || l.look.Format == "table":
+		return writeTable(l.s.Out, l.look, rows)
 	}
 	return table.Print(l.s.Out, l.look, rows)
+}
+
+// writeTable prints the default table, with the changes of each record below its row.
+func writeTable(w io.Writer, look formatter.Options, rows []formatter.Row) error {
+	var plain, b bytes.Buffer
+	if err := table.Print(&plain, look, rows); err != nil {
+		return err
+	}
+	row := -1 // the header
+	for line := range bytes.Lines(plain.Bytes()) {
+		b.Write(line)
+		if row >= 0 && row < len(rows) {
+			b.WriteString(changeLines(rows[row]))
+		}
+		row++
+	}
+	_, err := w.Write(b.Bytes())
+	return err
 }
 
 func writeLines(w io.Writer, rows []formatter.Row) error {
 	var b bytes.Buffer
 	for _, r := range rows {
-		b.WriteString(formatLine(r) + "\n")
+		b.WriteString(formatLine(r) + "\n" + changeLines(r))
 	}
 	_, err := w.Write(b.Bytes())
 	return err

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ var table = formatter.Table{
 		{Field: "User", Header: "USER"}, {Field: "Did", Header: "DID"}, {Field: "Objects", Header: "OBJECTS"}, {Field: "Result", Header: "RESULT"},
 		{Field: "Code", Header: "CODE"}, {Field: "Reason", Header: "REASON"}, {Field: "Count", Header: "COUNT"}, {Field: "From", Header: "FROM"},
 		{Field: "On", Header: "ON"}, {Field: "Via", Header: "VIA"}, {Field: "By", Header: "BY"}, {Field: "Request", Header: "REQUEST"},
+		{Field: "Changes", Header: "CHANGES"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.Seq}}"}, {Text: "{{.At}}"}, {Text: "{{.Who}}", MinWidth: 10}, {Text: "{{.Did}}"},
@@ -39,6 +41,7 @@ func row(r *audit.Record, whole bool) formatter.Row {
 		"Seq": r.Seq, "Index": r.Index, "At": r.At.Local().Format("2006-01-02 15:04:05"), "Who": sanitize(who), "User": r.User, "Did": sanitize(r.Did),
 		"Objects": sanitize(objects(r, short)), "Result": sanitize(result(r, whole)), "Code": sanitize(r.Code), "Reason": sanitize(r.Reason), "Count": max(1, r.Count),
 		"From": sanitize(from(r, short)), "On": r.On, "Via": r.Via, "By": r.By, "Request": r.Request,
+		"Changes": changes(r),
 	}
 }
 
@@ -65,6 +68,47 @@ func objects(r *audit.Record, short func(string) string) string {
 		return fmt.Sprintf("record %d", r.Seal.Seq)
 	}
 	return strings.Join(out, ", ")
+}
+
+// changeList has one text for each changed setting of a record. A template prints it in one line.
+type changeList []string
+
+func (l changeList) String() string { return strings.Join(l, "; ") }
+
+// changes formats the changed settings of a record. The settings that are only named share one text.
+func changes(r *audit.Record) (out changeList) {
+	services := slices.DeleteFunc(slices.Clone(r.Objects), func(o audit.Object) bool { return o.Kind != "service" })
+	for _, o := range r.Objects {
+		prefix := ""
+		if len(services) > 1 {
+			prefix = o.Name + ": "
+		}
+		var named []string
+		for _, c := range o.Changes {
+			switch {
+			case c.Omitted > 0:
+				out = append(out, sanitize(fmt.Sprintf("%s%s %s: %d more, not recorded", prefix, c.Change, c.Kind, c.Omitted)))
+			case c.Value != "":
+				out = append(out, sanitize(prefix+c.Change+" "+c.Kind+" "+c.Value))
+			default:
+				named = append(named, c.Kind)
+			}
+		}
+		if len(named) > 0 {
+			out = append(out, sanitize(prefix+"changed "+strings.Join(named, ", ")))
+		}
+	}
+	return out
+}
+
+// changeLines returns the lines that follow the line of a record. They are not a column, because a terminal would cut them off.
+func changeLines(r formatter.Row) string {
+	var b strings.Builder
+	list, _ := r["Changes"].(changeList)
+	for _, text := range list {
+		b.WriteString("     " + text + "\n")
+	}
+	return b.String()
 }
 
 // result formats the result of a record, its count and the reason.

@@ -85,3 +85,8 @@ func roleFor(policy *modelv1.UpdateConfig, exclusive bool) modelv1.TaskRole {
 	}
 	return modelv1.TaskRole_TASK_ROLE_HELD
 }
+
+// StartsRollback reports whether the change from old to next starts a rollback. It is false if the change resumes one.
+func StartsRollback(old, next *modelv1.Service) bool {
+	return old.GetTarget() != next.GetTarget() && next.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
+}

@@ -14,7 +14,7 @@ const ForcedRestart = "force"
 
 // settingNames has the words for the fields whose own names say too little.
 var settingNames = map[protoreflect.Name]string{
-	"args": "arguments", "dir": "working directory", "health": "health check", "hosts": "extra hosts", "userns": "user namespace",
+	"env": "variables", "args": "arguments", "dir": "working directory", "health": "health check", "hosts": "extra hosts", "userns": "user namespace",
 	"cap_add": "added capabilities", "cap_drop": "dropped capabilities",
 	"update": "update policy", "rollback": "rollback policy", "restart": "restart policy",
 	"replicated_job": "job settings", "global_job": "job settings",

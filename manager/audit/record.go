@@ -56,6 +56,8 @@ const (
 	Checkpoint = "Checkpoint"
 	// Overflow counts refused calls beyond the limit for single records.
 	Overflow = "Overflow"
+	// Rollback records that the swarm has rolled back a failed update of a service.
+	Rollback = "RollBackService"
 )
 
 // Reserved reports whether only the trail itself may record the action did. It is also true
@@ -96,7 +98,7 @@ type Record struct {
 	More    int      `json:"more,omitempty"`
 	// Request is the id of the request in hexadecimal digits. A retry has the same id.
 	Request string `json:"request,omitempty"`
-	// Result is Done, Refused or Requested. Code and Reason explain a refusal.
+	// Result is Done, Refused or Requested. Code and Reason explain a refusal. Reason is also the cause of a Rollback.
 	Result string `json:"result"`
 	Code   string `json:"code,omitempty"`
 	Reason string `json:"reason,omitempty"`
@@ -125,6 +127,8 @@ type Object struct {
 	Name string `json:"name,omitempty"`
 	// Became describes the change. It may be empty.
 	Became string `json:"became,omitempty"`
+	// Changes are the changed settings of a service, the most dangerous ones first. Records before feature level 7 have none.
+	Changes []Change `json:"changes,omitempty"`
 }
 
 // Limits for text from callers, in bytes, and for the objects of a record.

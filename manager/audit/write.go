@@ -73,6 +73,7 @@ func (w *writer) objects(list []Object) {
 		w.text("id", o.ID)
 		w.optional("name", o.Name)
 		w.optional("became", o.Became)
+		w.changes(o.Changes)
 		w.buf = append(w.buf, '}')
 	}
 	w.buf = append(w.buf, ']')

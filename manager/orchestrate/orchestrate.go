@@ -92,6 +92,8 @@ type Result struct {
 	// Service is the new record of the service; nil leaves it unchanged. Only Current,
 	// Previous, Target, Update, Moves and Job can differ from the input.
 	Service *modelv1.Service
+	// RollbackCause is the failure for which this plan rolls back an update, or "". The status in Service may already be a later one.
+	RollbackCause string
 	// Nodes has, by slot, the node for a task that has none yet. In other slots, or if that node refuses the task,
 	// package schedule chooses.
 	Nodes map[uint64]id.ID

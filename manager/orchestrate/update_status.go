@@ -87,6 +87,7 @@ func (p *planner) fail(t *Task) {
 		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, phrase.UpdatePaused.With(what+", and there is no revision to roll back to"))
 	default:
 		p.editService(func(s *modelv1.Service) { startRollback(s, p.now, phrase.UpdateRolledBack.With(what)) })
+		p.result.RollbackCause = what
 		p.judgeUpdate()
 	}
 }

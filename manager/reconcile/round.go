@@ -154,7 +154,7 @@ func (r *round) service(service id.ID) outcome {
 	changed := sp.planVirtualAddresses(cmp.Or(plan.Service, svc), &o)
 	sp.planTasks(plan.Slots, &o)
 	if changed = sp.recordMissingVolume(sp.recordRefusal(changed, o.refusals)); changed != svc {
-		sp.updateService(changed)
+		sp.updateService(changed, plan.RollbackCause)
 	}
 	o.followsStorage = o.followsStorage || o.unplaced && (sp.hasClusterVolumes(svc.GetTarget()) || sp.hasClusterVolumes(svc.GetCurrent()))
 	sp.reap(&o, plan.Needed)

@@ -441,15 +441,18 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	}
 }
 
-// updateService adds the change of the service record.
-func (sp *servicePlanner) updateService(svc *modelv1.Service) {
+// updateService adds the change of the service record. rollbackCause is "" unless the change rolls back an update.
+func (sp *servicePlanner) updateService(svc *modelv1.Service, rollbackCause string) {
 	if was, is := sp.service.GetUpdate().GetState(), svc.GetUpdate().GetState(); was != is {
 		sp.Log.Info("service update changed state",
 			slog.String("service", svc.GetSpec().GetName()), slog.String("state", is.String()),
 			slog.String("message", svc.GetUpdate().GetMessage()))
 	}
-	sp.records.add(sp.id, []*logv1.Expect{sp.expectService()},
-		[]*logv1.Operation{{Op: &logv1.Operation_PutService{PutService: svc}}})
+	unit := &logv1.Unit{Expects: []*logv1.Expect{sp.expectService()}, Operations: []*logv1.Operation{{Op: &logv1.Operation_PutService{PutService: svc}}}}
+	if rollbackCause != "" {
+		unit.Audits = sp.snap.AutomaticRollback(svc, rollbackCause)
+	}
+	sp.records.addPlanned(sp.id, store.PlannedUnit{Unit: unit})
 }
 
 // reap adds the deletion of old tasks, of unused revisions and of a removed service, and

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -62,7 +63,7 @@ func (s *Store) apply(index uint64, clock int64, txs []*logv1.Transaction) []err
 		results[i] = next.transact(tx)
 		next.undo = next.undo[:0]
 		if applied(results[i]) {
-			next.recordTransaction(cur.state, tx, was, next.changes[from:])
+			next.recordTransaction(cur.state, tx, appliedAudits(tx, results[i]), was, next.changes[from:])
 		}
 		for j := from; j < len(next.changes); j++ {
 			next.changes[j].Initiator = tx.GetInitiator()
@@ -105,7 +106,7 @@ func unreadable(tx *logv1.Transaction) string {
 		return "has a field of a later version"
 	}
 	for _, u := range tx.GetUnits() {
-		if len(u.ProtoReflect().GetUnknown()) > 0 {
+		if len(u.ProtoReflect().GetUnknown()) > 0 || slices.ContainsFunc(u.GetAudits(), unknownServiceAudit) {
 			return "has a unit with a field of a later version"
 		}
 		for _, e := range u.GetExpects() {

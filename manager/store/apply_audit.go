@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -14,8 +15,8 @@ import (
 
 // recordTransaction adds the audit records of an applied transaction to the trail. changes are its
 // changes, was is the cluster's previous history id, before is the state before the
-// entry. Work that the cluster does itself has no initiator and creates no record.
-func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []byte, changes []Change) {
+// entry. Work that the cluster does itself has no initiator, and creates a record only for each of audits.
+func (s *state) recordTransaction(before *state, tx *logv1.Transaction, audits []*logv1.ServiceAudit, was []byte, changes []Change) {
 	if h := s.cluster.GetHistory(); len(was) > 0 && !slices.Equal(was, h) {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.History, Result: audit.Done, Cluster: idText(s.cluster.GetId()), HistoryID: idText(h)})
 	}
@@ -25,8 +26,14 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 		if req := tx.GetRequest(); req != nil {
 			r.Request = hex.EncodeToString(req.GetId())
 		}
-		r.Objects, r.More = s.changedObjects(before, changes)
+		r.Objects, r.More = s.changedObjects(before, changes, audits)
 		s.record(r)
+	} else {
+		for i, a := range audits {
+			r := audit.Record{Who: audit.Swarm, Did: audit.Rollback, Result: audit.Done, Reason: a.GetCause()}
+			r.Objects, _ = s.changedObjects(before, []Change{{Kind: KindService, Key: a.GetService()}}, audits[i:i+1])
+			s.record(r)
+		}
 	}
 	for _, e := range tx.GetAuditEvents() {
 		s.record(auditEventRecord(e))
@@ -34,6 +41,17 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 	if v := tx.GetAuditSignature(); v != nil {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.Checkpoint, Result: audit.Done, Seal: sealFromProto(v)})
 	}
+}
+
+// appliedAudits returns the audits of those units of tx that were applied. result is the result of tx.
+func appliedAudits(tx *logv1.Transaction, result error) (out []*logv1.ServiceAudit) {
+	partial, _ := result.(*Partial) //nolint:errorlint // apply returns it unwrapped
+	for i, u := range tx.GetUnits() {
+		if len(u.GetAudits()) > 0 && (partial == nil || !slices.Contains(partial.Units, i)) {
+			out = append(out, u.GetAudits()...)
+		}
+	}
+	return out
 }
 
 // record adds r to the trail. It starts an empty trail with a Begin record.
@@ -88,7 +106,7 @@ const maxObjectsPerRecord = 16
 
 // changedObjects returns the changed objects with their current or previous names. more is the
 // number of objects beyond maxObjectsPerRecord.
-func (s *state) changedObjects(before *state, changes []Change) (out []audit.Object, more int) {
+func (s *state) changedObjects(before *state, changes []Change, audits []*logv1.ServiceAudit) (out []audit.Object, more int) {
 	seen := map[string]bool{} // the removal of an issuer changes thousands of users
 	for _, c := range changes {
 		if !known(c.Kind) || kinds[c.Kind].describe == nil || seen[objectKey(c.Kind, c.Key)] {
@@ -103,12 +121,31 @@ func (s *state) changedObjects(before *state, changes []Change) (out []audit.Obj
 			text = fmt.Sprintf("%x", c.Key)
 		}
 		name, words := kinds[c.Kind].describe(before, s, c.Key)
-		out = append(out, audit.Object{Kind: kinds[c.Kind].name, ID: text, Name: name, Became: strings.Join(words, ", ")})
+		var settings []audit.Change
+		if i := slices.IndexFunc(audits, func(a *logv1.ServiceAudit) bool { return bytes.Equal(a.GetService(), c.Key) }); i >= 0 && c.Kind == KindService {
+			words, settings = s.auditedService(before, audits[i], words)
+		}
+		out = append(out, audit.Object{Kind: kinds[c.Kind].name, ID: text, Name: name, Became: strings.Join(words, ", "), Changes: settings})
 		if c.Kind == KindUser && before.user(c.Key) == nil && s.user(c.Key).GetLogin() != nil {
 			out = append(out, s.loginOrigin(s.user(c.Key).GetLogin())...)
 		}
 	}
 	return out, more
+}
+
+// auditedService returns the words and the changed settings of a service that the leader has described. words are those for an
+// entry without such a description.
+func (s *state) auditedService(before *state, a *logv1.ServiceAudit, words changeText) (_ changeText, settings []audit.Change) {
+	if oneOff := s.service(a.GetService()).GetOneOff(); oneOff != nil && before.service(a.GetService()) == nil {
+		words = changeText{oneOffOrigin(oneOff)} // without the program, which can be an argument of the image's entrypoint
+	}
+	if a.GetRollback() {
+		words = slices.Insert(words, 0, "rolled back")
+	}
+	for _, c := range a.GetChanges() {
+		settings = append(settings, audit.Change{Change: c.GetChange(), Kind: c.GetKind(), Value: c.GetValue(), Omitted: c.GetOmitted()})
+	}
+	return words, settings
 }
 
 // idText formats an id. It returns "" if b is not a valid id or is zero.
@@ -130,4 +167,10 @@ func unknownAudit(tx *logv1.Transaction) bool {
 			return len(e.ProtoReflect().GetUnknown()) > 0 || later(e.GetInitiator()) ||
 				slices.ContainsFunc(e.GetObjects(), func(o *logv1.AuditObject) bool { return len(o.ProtoReflect().GetUnknown()) > 0 })
 		})
+}
+
+// unknownServiceAudit reports whether a has fields of a later version.
+func unknownServiceAudit(a *logv1.ServiceAudit) bool {
+	return len(a.ProtoReflect().GetUnknown()) > 0 ||
+		slices.ContainsFunc(a.GetChanges(), func(c *logv1.AuditChange) bool { return len(c.ProtoReflect().GetUnknown()) > 0 })
 }

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -75,7 +75,7 @@ func TestOnlyRequestedChangesAreInTheAuditTrail(t *testing.T) {
 		t.Errorf("first record = %+v, want Begin with the ids of cluster and history", r)
 	}
 	if r := got[1]; r.Seq != 2 || r.Did != "CreateService" || r.Who != "user:alice" || r.User != num(600).String() || r.Via != num(2).String() || r.From != "10.0.0.9" ||
-		r.Result != audit.Done || r.Request != "abcd" || r.At.UnixNano() != 10e9 || len(r.Objects) != 1 || r.Objects[0] != (audit.Object{Kind: "service", ID: num(50).String(), Name: "api", Became: "made"}) {
+		r.Result != audit.Done || r.Request != "abcd" || r.At.UnixNano() != 10e9 || len(r.Objects) != 1 || !reflect.DeepEqual(r.Objects[0], audit.Object{Kind: "service", ID: num(50).String(), Name: "api", Became: "made"}) {
 		t.Errorf("second record = %+v, want the creation of service api by alice", r)
 	}
 	if r := got[2]; r.Did != "RemoveService" || len(r.Objects) != 1 || r.Objects[0].Name != "api" {
@@ -233,7 +233,7 @@ func TestAnEventHasTheObjectsThatTheCallUsed(t *testing.T) {
 	e.Objects = []*logv1.AuditObject{{Kind: "task", Id: num(7).Bytes(), Name: "web.1", Became: "ran sh"}, {Kind: "node", Id: num(8).Bytes(), Name: "dev02"}}
 	s.ApplyProto(10, 1, []*logv1.Transaction{{AuditEvents: []*logv1.AuditEvent{e}}})
 	want := []audit.Object{{Kind: "task", ID: num(7).String(), Name: "web.1", Became: "ran sh"}, {Kind: "node", ID: num(8).String(), Name: "dev02"}}
-	if got := trail(t, s); !slices.Equal(got[len(got)-1].Objects, want) || got[len(got)-1].Result != audit.Done {
+	if got := trail(t, s); !reflect.DeepEqual(got[len(got)-1].Objects, want) || got[len(got)-1].Result != audit.Done {
 		t.Errorf("the record is %+v, want the objects %+v", got[len(got)-1], want)
 	}
 	e.Requested = true

@@ -95,8 +95,12 @@ const maxTries = 10
 func (db *DB) Update(ctx context.Context, req *logv1.Request, fn func(*Tx) error) (index uint64, err error) {
 	q := &queueTicket{queues: db.queues}
 	defer q.releaseFrom(0)
+	var initiator *logv1.Initiator
+	if db.initiator != nil {
+		initiator = db.initiator(ctx)
+	}
 	for try, queued := 0, 0; ; {
-		unit, index, err := db.run(req, fn)
+		unit, index, err := db.run(req, initiator, fn)
 		if unit == nil || err != nil {
 			return index, err
 		}
@@ -107,7 +111,7 @@ func (db *DB) Update(ctx context.Context, req *logv1.Request, fn func(*Tx) error
 			}
 			continue
 		}
-		index, err = db.proposeUnit(ctx, req, unit)
+		index, err = db.proposeUnit(ctx, req, initiator, unit)
 		again := (*retry)(nil)
 		if !errors.As(err, &again) {
 			return index, err
@@ -129,7 +133,7 @@ func (r *retry) Error() string { return r.conflict.Error() }
 
 // run runs fn once and returns its writes. The unit is nil if there is nothing to
 // propose.
-func (db *DB) run(req *logv1.Request, fn func(*Tx) error) (*logv1.Unit, uint64, error) {
+func (db *DB) run(req *logv1.Request, initiator *logv1.Initiator, fn func(*Tx) error) (*logv1.Unit, uint64, error) {
 	snap := db.Snapshot()
 	if r := snap.Answered(req.GetCaller(), req.GetId()); req != nil && r != nil {
 		return nil, 0, checkDuplicate(req, duplicate(r))
@@ -142,15 +146,15 @@ func (db *DB) run(req *logv1.Request, fn func(*Tx) error) (*logv1.Unit, uint64, 
 	if len(unit.GetOperations()) == 0 {
 		return nil, snap.Index(), nil
 	}
+	if initiator != nil {
+		unit.Audits = tx.serviceAudits()
+	}
 	return unit, 0, nil
 }
 
 // proposeUnit proposes the writes of one run.
-func (db *DB) proposeUnit(ctx context.Context, req *logv1.Request, unit *logv1.Unit) (uint64, error) {
-	tx := &logv1.Transaction{Request: req, Units: []*logv1.Unit{unit}}
-	if db.initiator != nil {
-		tx.Initiator = db.initiator(ctx)
-	}
+func (db *DB) proposeUnit(ctx context.Context, req *logv1.Request, initiator *logv1.Initiator, unit *logv1.Unit) (uint64, error) {
+	tx := &logv1.Transaction{Request: req, Units: []*logv1.Unit{unit}, Initiator: initiator}
 	data, err := proto.Marshal(tx)
 	if err != nil {
 		return 0, fmt.Errorf("encode transaction: %w", err)

@@ -18,10 +18,12 @@ func (s *Snapshot) IdentityName(svc *modelv1.Service) string {
 	return own
 }
 
-// describeOneOff returns the words of the audit trail for a new one-off job. Of the command, they have only the first word, without
-// a value: behind the entrypoint of an image, it can be a flag with a password.
+func oneOffOrigin(o *modelv1.OneOff) string { return "created from service " + o.GetSourceName() }
+
+// describeOneOff returns the words of the audit trail for a new one-off job whose unit has no audits. Of the command, they have only
+// the first word, without a value: behind the entrypoint of an image, it can be a flag with a password.
 func describeOneOff(job *modelv1.Service, c *modelv1.ContainerSpec) changeText {
-	words := changeText{"created from service " + job.GetOneOff().GetSourceName(), "image " + c.GetImage()}
+	words := changeText{oneOffOrigin(job.GetOneOff()), "image " + c.GetImage()}
 	if command := strings.Fields(strings.Join(slices.Concat(c.GetCommand(), c.GetArgs()), " ")); len(command) > 0 {
 		program, _, _ := strings.Cut(command[0], "=")
 		words = slices.Insert(words, 1, fmt.Sprintf("program %+.160q", program))

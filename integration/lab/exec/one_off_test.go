@@ -45,7 +45,7 @@ func oneOffCommands(s *fixture.Stage) {
 	s.MustExit("m1", `export XDG_CONFIG_HOME=/run/sync; ctl user create sync --role supplier --secret shop_pw -o /run/sync.ctx &&
 		ctl context create sync --from /run/sync.ctx && ctl --context sync service run web true`, 125, "the role operator is required")
 	s.MustExit("m2", `ctl service run --image '' web true`, 125, "--image is missing or empty")
-	s.Until("m1", `ctl audit ls --action RunService --format '{{.Objects}}'`, `created from service shop_app, program "sh", image docker.io/library/alpine`)
+	s.Until("m1", `ctl audit ls --action RunService --format '{{.Objects}} {{.Changes}}'`, `(created from service shop_app) added image docker.io/library/alpine`)
 
 	for _, signal := range []string{"TERM", "KILL"} {
 		s.Until("m2", noJobs, "none")

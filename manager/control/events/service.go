@@ -102,7 +102,7 @@ func (eb *eventBuilder) edited(old, svc *modelv1.Service, attributes map[string]
 // addCause says that a change is a rollback or a balance, and whether the swarm has begun it by itself.
 func (eb *eventBuilder) addCause(old, svc *modelv1.Service, attributes map[string]string) {
 	switch {
-	case old.GetTarget() != svc.GetTarget() && svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
+	case rollout.StartsRollback(old, svc):
 		attributes["cause"] = "rollback"
 	case len(old.GetMoves()) == 0 && len(svc.GetMoves()) > 0:
 		attributes["cause"] = "balance"

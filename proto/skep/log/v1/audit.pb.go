@@ -90,6 +90,148 @@ func (x *AuditObject) GetBecame() string {
 	return ""
 }
 
+// ServiceAudit says what a unit changes in a service. The leader writes these texts, and apply only copies them to the audit trail.
+// So managers of different versions have the same trail, even if they would describe the change differently.
+type ServiceAudit struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service []byte                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The most dangerous ones first.
+	Changes []*AuditChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The unit starts a rollback.
+	Rollback bool `protobuf:"varint,3,opt,name=rollback,proto3" json:"rollback,omitempty"`
+	// Why the swarm changes the service by itself. Only for a transaction without an initiator.
+	Cause         string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceAudit) Reset() {
+	*x = ServiceAudit{}
+	mi := &file_skep_log_v1_audit_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceAudit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceAudit) ProtoMessage() {}
+
+func (x *ServiceAudit) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_log_v1_audit_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceAudit.ProtoReflect.Descriptor instead.
+func (*ServiceAudit) Descriptor() ([]byte, []int) {
+	return file_skep_log_v1_audit_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ServiceAudit) GetService() []byte {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *ServiceAudit) GetChanges() []*AuditChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *ServiceAudit) GetRollback() bool {
+	if x != nil {
+		return x.Rollback
+	}
+	return false
+}
+
+func (x *ServiceAudit) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+// AuditChange is a changed setting. The fields are as in audit.Change.
+type AuditChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Change        string                 `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Value         string                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Omitted       uint32                 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditChange) Reset() {
+	*x = AuditChange{}
+	mi := &file_skep_log_v1_audit_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditChange) ProtoMessage() {}
+
+func (x *AuditChange) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_log_v1_audit_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditChange.ProtoReflect.Descriptor instead.
+func (*AuditChange) Descriptor() ([]byte, []int) {
+	return file_skep_log_v1_audit_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AuditChange) GetChange() string {
+	if x != nil {
+		return x.Change
+	}
+	return ""
+}
+
+func (x *AuditChange) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AuditChange) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *AuditChange) GetOmitted() uint32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
 var File_skep_log_v1_audit_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_audit_proto_rawDesc = "" +
@@ -99,7 +241,17 @@ const file_skep_log_v1_audit_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
-	"\x06became\x18\x04 \x01(\tR\x06becameB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
+	"\x06became\x18\x04 \x01(\tR\x06became\"\x8e\x01\n" +
+	"\fServiceAudit\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\fR\aservice\x122\n" +
+	"\achanges\x18\x02 \x03(\v2\x18.skep.log.v1.AuditChangeR\achanges\x12\x1a\n" +
+	"\brollback\x18\x03 \x01(\bR\brollback\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\"i\n" +
+	"\vAuditChange\x12\x16\n" +
+	"\x06change\x18\x01 \x01(\tR\x06change\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x12\x18\n" +
+	"\aomitted\x18\x04 \x01(\rR\aomittedB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
 
 var (
 	file_skep_log_v1_audit_proto_rawDescOnce sync.Once
@@ -113,16 +265,19 @@ func file_skep_log_v1_audit_proto_rawDescGZIP() []byte {
 	return file_skep_log_v1_audit_proto_rawDescData
 }
 
-var file_skep_log_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_skep_log_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_skep_log_v1_audit_proto_goTypes = []any{
-	(*AuditObject)(nil), // 0: skep.log.v1.AuditObject
+	(*AuditObject)(nil),  // 0: skep.log.v1.AuditObject
+	(*ServiceAudit)(nil), // 1: skep.log.v1.ServiceAudit
+	(*AuditChange)(nil),  // 2: skep.log.v1.AuditChange
 }
 var file_skep_log_v1_audit_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	2, // 0: skep.log.v1.ServiceAudit.changes:type_name -> skep.log.v1.AuditChange
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_audit_proto_init() }
@@ -136,7 +291,7 @@ func file_skep_log_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_log_v1_audit_proto_rawDesc), len(file_skep_log_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -792,9 +792,11 @@ func (x *Request) GetObjects() [][]byte {
 
 // Unit is a group of operations that are applied together, if all expectations hold.
 type Unit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Expects       []*Expect              `protobuf:"bytes,1,rep,name=expects,proto3" json:"expects,omitempty"`
-	Operations    []*Operation           `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Expects    []*Expect              `protobuf:"bytes,1,rep,name=expects,proto3" json:"expects,omitempty"`
+	Operations []*Operation           `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
+	// What the operations change in services, for the audit trail. From feature level 7.
+	Audits        []*ServiceAudit `protobuf:"bytes,3,rep,name=audits,proto3" json:"audits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -839,6 +841,13 @@ func (x *Unit) GetExpects() []*Expect {
 func (x *Unit) GetOperations() []*Operation {
 	if x != nil {
 		return x.Operations
+	}
+	return nil
+}
+
+func (x *Unit) GetAudits() []*ServiceAudit {
+	if x != nil {
+		return x.Audits
 	}
 	return nil
 }
@@ -3646,12 +3655,13 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12\x18\n" +
-	"\aobjects\x18\x04 \x03(\fR\aobjects\"m\n" +
+	"\aobjects\x18\x04 \x03(\fR\aobjects\"\xa0\x01\n" +
 	"\x04Unit\x12-\n" +
 	"\aexpects\x18\x01 \x03(\v2\x13.skep.log.v1.ExpectR\aexpects\x126\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x16.skep.log.v1.OperationR\n" +
-	"operations\"\xa0\x01\n" +
+	"operations\x121\n" +
+	"\x06audits\x18\x03 \x03(\v2\x19.skep.log.v1.ServiceAuditR\x06audits\"\xa0\x01\n" +
 	"\vServicePlan\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x120\n" +
@@ -3943,32 +3953,33 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 	(*HighWaterMark)(nil),       // 36: skep.log.v1.HighWaterMark
 	nil,                         // 37: skep.log.v1.Event.AttributesEntry
 	(*AuditObject)(nil),         // 38: skep.log.v1.AuditObject
-	(v1.TaskState)(0),           // 39: skep.model.v1.TaskState
-	(*v1.Attachment)(nil),       // 40: skep.model.v1.Attachment
-	(*v1.Volume)(nil),           // 41: skep.model.v1.Volume
-	(v1.TaskRole)(0),            // 42: skep.model.v1.TaskRole
-	(*v1.SlotMemory)(nil),       // 43: skep.model.v1.SlotMemory
-	(*v1.Cluster)(nil),          // 44: skep.model.v1.Cluster
-	(*v1.Node)(nil),             // 45: skep.model.v1.Node
-	(*v1.Member)(nil),           // 46: skep.model.v1.Member
-	(*v1.Service)(nil),          // 47: skep.model.v1.Service
-	(*v1.Revision)(nil),         // 48: skep.model.v1.Revision
-	(*v1.Task)(nil),             // 49: skep.model.v1.Task
-	(*v1.Claim)(nil),            // 50: skep.model.v1.Claim
-	(*v1.User)(nil),             // 51: skep.model.v1.User
-	(*v1.JoinToken)(nil),        // 52: skep.model.v1.JoinToken
-	(*v1.Network)(nil),          // 53: skep.model.v1.Network
-	(*v1.File)(nil),             // 54: skep.model.v1.File
-	(*v1.NodeFailure)(nil),      // 55: skep.model.v1.NodeFailure
-	(*v1.Team)(nil),             // 56: skep.model.v1.Team
-	(*v1.Issuer)(nil),           // 57: skep.model.v1.Issuer
-	(*LeaseEnded)(nil),          // 58: skep.log.v1.LeaseEnded
-	(*v1.ClusterVolume)(nil),    // 59: skep.model.v1.ClusterVolume
-	(*v1.TaskStatus)(nil),       // 60: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),       // 61: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil),  // 62: skep.model.v1.NodeDescription
-	(*v1.VolumeGeneration)(nil), // 63: skep.model.v1.VolumeGeneration
-	(v1.Role)(0),                // 64: skep.model.v1.Role
+	(*ServiceAudit)(nil),        // 39: skep.log.v1.ServiceAudit
+	(v1.TaskState)(0),           // 40: skep.model.v1.TaskState
+	(*v1.Attachment)(nil),       // 41: skep.model.v1.Attachment
+	(*v1.Volume)(nil),           // 42: skep.model.v1.Volume
+	(v1.TaskRole)(0),            // 43: skep.model.v1.TaskRole
+	(*v1.SlotMemory)(nil),       // 44: skep.model.v1.SlotMemory
+	(*v1.Cluster)(nil),          // 45: skep.model.v1.Cluster
+	(*v1.Node)(nil),             // 46: skep.model.v1.Node
+	(*v1.Member)(nil),           // 47: skep.model.v1.Member
+	(*v1.Service)(nil),          // 48: skep.model.v1.Service
+	(*v1.Revision)(nil),         // 49: skep.model.v1.Revision
+	(*v1.Task)(nil),             // 50: skep.model.v1.Task
+	(*v1.Claim)(nil),            // 51: skep.model.v1.Claim
+	(*v1.User)(nil),             // 52: skep.model.v1.User
+	(*v1.JoinToken)(nil),        // 53: skep.model.v1.JoinToken
+	(*v1.Network)(nil),          // 54: skep.model.v1.Network
+	(*v1.File)(nil),             // 55: skep.model.v1.File
+	(*v1.NodeFailure)(nil),      // 56: skep.model.v1.NodeFailure
+	(*v1.Team)(nil),             // 57: skep.model.v1.Team
+	(*v1.Issuer)(nil),           // 58: skep.model.v1.Issuer
+	(*LeaseEnded)(nil),          // 59: skep.log.v1.LeaseEnded
+	(*v1.ClusterVolume)(nil),    // 60: skep.model.v1.ClusterVolume
+	(*v1.TaskStatus)(nil),       // 61: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),       // 62: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil),  // 63: skep.model.v1.NodeDescription
+	(*v1.VolumeGeneration)(nil), // 64: skep.model.v1.VolumeGeneration
+	(v1.Role)(0),                // 65: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -3981,85 +3992,86 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	38, // 7: skep.log.v1.AuditEvent.objects:type_name -> skep.log.v1.AuditObject
 	14, // 8: skep.log.v1.Unit.expects:type_name -> skep.log.v1.Expect
 	15, // 9: skep.log.v1.Unit.operations:type_name -> skep.log.v1.Operation
-	10, // 10: skep.log.v1.ServicePlan.nodes:type_name -> skep.log.v1.PlacementNode
-	11, // 11: skep.log.v1.ServicePlan.slots:type_name -> skep.log.v1.SlotPlan
-	12, // 12: skep.log.v1.SlotPlan.updates:type_name -> skep.log.v1.TaskUpdate
-	13, // 13: skep.log.v1.SlotPlan.create:type_name -> skep.log.v1.TaskCreate
-	39, // 14: skep.log.v1.TaskUpdate.desired:type_name -> skep.model.v1.TaskState
-	40, // 15: skep.log.v1.TaskUpdate.attachments:type_name -> skep.model.v1.Attachment
-	41, // 16: skep.log.v1.TaskUpdate.volumes:type_name -> skep.model.v1.Volume
-	40, // 17: skep.log.v1.TaskCreate.attachments:type_name -> skep.model.v1.Attachment
-	41, // 18: skep.log.v1.TaskCreate.volumes:type_name -> skep.model.v1.Volume
-	42, // 19: skep.log.v1.TaskCreate.role:type_name -> skep.model.v1.TaskRole
-	43, // 20: skep.log.v1.TaskCreate.memory:type_name -> skep.model.v1.SlotMemory
-	0,  // 21: skep.log.v1.Expect.kind:type_name -> skep.log.v1.Kind
-	44, // 22: skep.log.v1.Operation.put_cluster:type_name -> skep.model.v1.Cluster
-	45, // 23: skep.log.v1.Operation.put_node:type_name -> skep.model.v1.Node
-	46, // 24: skep.log.v1.Operation.put_member:type_name -> skep.model.v1.Member
-	47, // 25: skep.log.v1.Operation.put_service:type_name -> skep.model.v1.Service
-	48, // 26: skep.log.v1.Operation.put_revision:type_name -> skep.model.v1.Revision
-	49, // 27: skep.log.v1.Operation.create_task:type_name -> skep.model.v1.Task
-	19, // 28: skep.log.v1.Operation.decide:type_name -> skep.log.v1.Decide
-	20, // 29: skep.log.v1.Operation.report:type_name -> skep.log.v1.Report
-	18, // 30: skep.log.v1.Operation.delete:type_name -> skep.log.v1.Delete
-	50, // 31: skep.log.v1.Operation.claim:type_name -> skep.model.v1.Claim
-	50, // 32: skep.log.v1.Operation.release:type_name -> skep.model.v1.Claim
-	23, // 33: skep.log.v1.Operation.node_observation:type_name -> skep.log.v1.NodeObservation
-	24, // 34: skep.log.v1.Operation.node_role:type_name -> skep.log.v1.NodeRole
-	51, // 35: skep.log.v1.Operation.put_user:type_name -> skep.model.v1.User
-	52, // 36: skep.log.v1.Operation.put_token:type_name -> skep.model.v1.JoinToken
-	16, // 37: skep.log.v1.Operation.raise_feature_level:type_name -> skep.log.v1.RaiseFeatureLevel
-	17, // 38: skep.log.v1.Operation.hash_state:type_name -> skep.log.v1.HashState
-	21, // 39: skep.log.v1.Operation.reports:type_name -> skep.log.v1.Reports
-	53, // 40: skep.log.v1.Operation.put_network:type_name -> skep.model.v1.Network
-	25, // 41: skep.log.v1.Operation.node_number:type_name -> skep.log.v1.NodeNumber
-	54, // 42: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
-	41, // 43: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
-	55, // 44: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
-	56, // 45: skep.log.v1.Operation.put_team:type_name -> skep.model.v1.Team
-	57, // 46: skep.log.v1.Operation.put_issuer:type_name -> skep.model.v1.Issuer
-	26, // 47: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
-	58, // 48: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
-	59, // 49: skep.log.v1.Operation.put_cluster_volume:type_name -> skep.model.v1.ClusterVolume
-	0,  // 50: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	39, // 51: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	60, // 52: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 53: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
-	39, // 54: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	60, // 55: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	61, // 56: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	62, // 57: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	63, // 58: skep.log.v1.NodeObservation.volume_generations:type_name -> skep.model.v1.VolumeGeneration
-	64, // 59: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 60: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 61: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	44, // 62: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	45, // 63: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	46, // 64: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	47, // 65: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	48, // 66: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	49, // 67: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	50, // 68: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 69: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 70: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	51, // 71: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	52, // 72: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	53, // 73: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 74: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	54, // 75: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 76: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	55, // 77: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	56, // 78: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
-	57, // 79: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
-	59, // 80: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
-	40, // 81: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 82: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 83: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	84, // [84:84] is the sub-list for method output_type
-	84, // [84:84] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	39, // 10: skep.log.v1.Unit.audits:type_name -> skep.log.v1.ServiceAudit
+	10, // 11: skep.log.v1.ServicePlan.nodes:type_name -> skep.log.v1.PlacementNode
+	11, // 12: skep.log.v1.ServicePlan.slots:type_name -> skep.log.v1.SlotPlan
+	12, // 13: skep.log.v1.SlotPlan.updates:type_name -> skep.log.v1.TaskUpdate
+	13, // 14: skep.log.v1.SlotPlan.create:type_name -> skep.log.v1.TaskCreate
+	40, // 15: skep.log.v1.TaskUpdate.desired:type_name -> skep.model.v1.TaskState
+	41, // 16: skep.log.v1.TaskUpdate.attachments:type_name -> skep.model.v1.Attachment
+	42, // 17: skep.log.v1.TaskUpdate.volumes:type_name -> skep.model.v1.Volume
+	41, // 18: skep.log.v1.TaskCreate.attachments:type_name -> skep.model.v1.Attachment
+	42, // 19: skep.log.v1.TaskCreate.volumes:type_name -> skep.model.v1.Volume
+	43, // 20: skep.log.v1.TaskCreate.role:type_name -> skep.model.v1.TaskRole
+	44, // 21: skep.log.v1.TaskCreate.memory:type_name -> skep.model.v1.SlotMemory
+	0,  // 22: skep.log.v1.Expect.kind:type_name -> skep.log.v1.Kind
+	45, // 23: skep.log.v1.Operation.put_cluster:type_name -> skep.model.v1.Cluster
+	46, // 24: skep.log.v1.Operation.put_node:type_name -> skep.model.v1.Node
+	47, // 25: skep.log.v1.Operation.put_member:type_name -> skep.model.v1.Member
+	48, // 26: skep.log.v1.Operation.put_service:type_name -> skep.model.v1.Service
+	49, // 27: skep.log.v1.Operation.put_revision:type_name -> skep.model.v1.Revision
+	50, // 28: skep.log.v1.Operation.create_task:type_name -> skep.model.v1.Task
+	19, // 29: skep.log.v1.Operation.decide:type_name -> skep.log.v1.Decide
+	20, // 30: skep.log.v1.Operation.report:type_name -> skep.log.v1.Report
+	18, // 31: skep.log.v1.Operation.delete:type_name -> skep.log.v1.Delete
+	51, // 32: skep.log.v1.Operation.claim:type_name -> skep.model.v1.Claim
+	51, // 33: skep.log.v1.Operation.release:type_name -> skep.model.v1.Claim
+	23, // 34: skep.log.v1.Operation.node_observation:type_name -> skep.log.v1.NodeObservation
+	24, // 35: skep.log.v1.Operation.node_role:type_name -> skep.log.v1.NodeRole
+	52, // 36: skep.log.v1.Operation.put_user:type_name -> skep.model.v1.User
+	53, // 37: skep.log.v1.Operation.put_token:type_name -> skep.model.v1.JoinToken
+	16, // 38: skep.log.v1.Operation.raise_feature_level:type_name -> skep.log.v1.RaiseFeatureLevel
+	17, // 39: skep.log.v1.Operation.hash_state:type_name -> skep.log.v1.HashState
+	21, // 40: skep.log.v1.Operation.reports:type_name -> skep.log.v1.Reports
+	54, // 41: skep.log.v1.Operation.put_network:type_name -> skep.model.v1.Network
+	25, // 42: skep.log.v1.Operation.node_number:type_name -> skep.log.v1.NodeNumber
+	55, // 43: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
+	42, // 44: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
+	56, // 45: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
+	57, // 46: skep.log.v1.Operation.put_team:type_name -> skep.model.v1.Team
+	58, // 47: skep.log.v1.Operation.put_issuer:type_name -> skep.model.v1.Issuer
+	26, // 48: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
+	59, // 49: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
+	60, // 50: skep.log.v1.Operation.put_cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	0,  // 51: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	40, // 52: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	61, // 53: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 54: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
+	40, // 55: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	61, // 56: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	62, // 57: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	63, // 58: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	64, // 59: skep.log.v1.NodeObservation.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	65, // 60: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 61: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 62: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	45, // 63: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	46, // 64: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	47, // 65: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	48, // 66: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	49, // 67: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	50, // 68: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	51, // 69: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 70: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 71: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	52, // 72: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	53, // 73: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	54, // 74: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 75: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	55, // 76: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	42, // 77: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	56, // 78: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	57, // 79: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
+	58, // 80: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
+	60, // 81: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	41, // 82: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 83: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 84: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	85, // [85:85] is the sub-list for method output_type
+	85, // [85:85] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }
