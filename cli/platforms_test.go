@@ -39,7 +39,7 @@ func TestAServiceGetsThePlatformsOfEachNewImage(t *testing.T) {
 		run("update -d --image app:2 web", "linux/riscv64")
 		run("update -d --no-resolve-image --image app@"+digestOf("1")+" web", "")
 		run("update -d --image app@"+digestOf("2")+" web", "linux/riscv64")
-		s.Registry.Push("app:1", clitest.Image{Unreachable: true})
+		s.Registry.Push("app:1", clitest.Image{Missing: true})
 		run("update -d --image app:1 web", "")
 	})
 }

@@ -1,9 +1,12 @@
 package cli_test
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -54,14 +57,59 @@ func TestUnresolvedImageIsStoredWithWarning(t *testing.T) {
 	})
 }
 
-func TestImageIsNotResolvedForLongerThanFiveSeconds(t *testing.T) {
+var outages = map[string]clitest.Image{"no answer within 10s": {Silent: true}, "cannot be reached": {Unreachable: true}}
+
+func TestANewImageIsRefusedWhileItsRegistryDoesNotAnswer(t *testing.T) {
+	t.Parallel()
+	for cause, outage := range outages {
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			s.Ctl(s.Deploy("web: {image: app:1}"))
+			s.Registry.Push("app:2", outage)
+			before := s.View("s_web").GetService().GetMeta().GetVersion()
+			for command, code := range map[string]int{"service create --name new app:2": 1, "service update --image app:2 s_web": 1, "service run --image app:2 s_web": 125} {
+				s.Want(command, code, "the registry does not answer for image app:2", cause, "--no-resolve-image")
+			}
+			s.Want(s.Deploy("new: {image: other}", "web: {image: app:2}"), 1, "services.web.image: the registry does not answer", "--resolve-image never")
+			if names := s.Ctl("service ls --format {{.Name}}"); names != "s_web\n" || s.View("s_web").GetService().GetMeta().GetVersion() != before {
+				t.Errorf("the services are %q, want only the unchanged s_web", names)
+			}
+			s.Ctl("service update --no-resolve-image --image app:2 s_web")
+		})
+	}
+}
+
+func TestAnUnchangedTagKeepsItsDigestIfTheCurrentOneIsNotKnown(t *testing.T) {
+	t.Parallel()
+	faults := map[string]clitest.Image{"refuses": {User: "bee"}, "does not have it": {Missing: true}}
+	maps.Copy(faults, outages)
+	for cause, fault := range faults {
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			deploy := func(v string) string {
+				return s.Deploy("web: {image: app:1, environment: [V="+v+"]}", "db: {image: db:1}")
+			}
+			s.Registry.Push("app:1", clitest.Image{Digest: digestOf("1")})
+			s.Ctl(deploy("1"))
+			s.Registry.Push("app:1", fault)
+			for i, command := range []string{deploy("2"), "service update -d --image app:1 --env-add V=3 s_web"} {
+				s.Want(command, 4, "the tag app:1 may have a newer image, which is not deployed", cause)
+				if c := s.View("s_web").GetTemplate().GetContainer(); !strings.HasSuffix(c.GetImage(), digestOf("1")) || c.GetEnv()[0] != fmt.Sprint("V=", i+2) {
+					t.Errorf("%s: got %v, want the former digest and the new variable", command, c)
+				}
+			}
+			s.Ctl(deploy("4") + " --resolve-image changed")
+		})
+	}
+}
+
+func TestADeploymentWaitsOnceForASilentRegistry(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
-		s.Registry.Push("app:1", clitest.Image{Silent: true})
-		check(t, s.RunLine("service create -d --name web app:1"), 0, "\n",
-			"ctl: warning: the digest of image app:1 is not known, so nodes may run different images of this tag: no answer within 5s\n")
-		if got := imageOf(s, "web"); got != "docker.io/library/app:1" {
-			t.Errorf("the image is %q, want it without a digest", got)
+		deploy := s.Deploy("a: {image: a}", "b: {image: b}")
+		s.Ctl(deploy)
+		s.Registry.Push("a", clitest.Image{Silent: true})
+		s.Registry.Push("b", clitest.Image{Silent: true})
+		if r := s.Want(deploy, 4, "the tag a ", "the tag b "); r.Took > 11*time.Second {
+			t.Errorf("want one wait of 10 s, got %v", r)
 		}
 	})
 }

@@ -99,13 +99,14 @@ func TestDiffShowsWhatADeploymentChanges(t *testing.T) {
 		web, _, _ := strings.Cut(shopFile, "  db:\n")
 		_, rest, _ := strings.Cut(shopFile, "volumes: {data")
 		s.write("shop.yml", strings.NewReplacer("nginx:1", "nginx:$TAG", "replicas: 2", "replicas: 3").Replace(web)+"    environment: {A: b}\nvolumes: {data"+rest)
-		const want = "- service shop_db\n~ service shop_web\n    ~ deploy.replicas: 2 -> 3\n" +
-			"    + environment.A\n    ~ image: nginx:1 -> nginx:2\n"
+		const want = "~ service shop_web\n    ~ deploy.replicas: 2 -> 3\n" +
+			"    + environment.A\n    ~ image: nginx:1 -> nginx:2\n- service shop_db\n"
 		if r := s.run("diff", "shop", "--prune"); r.Code != 0 || r.Out != want {
 			t.Errorf("the differences are\n%s\nwant\n%s\nexit %d, stderr %q", r.Out, want, r.Code, r.Err)
 		}
 		s.wantNoChange()
-		check(t, s.run("deploy", "shop", "--prune"), 0, "Removing service shop_db\nUpdating service shop_web\n", "overall progress: 1 out of 1 services\n")
+		check(t, s.run("deploy", "shop", "--prune"), 0, "Updating service shop_web\nRemoving service shop_db\n", "overall progress: 1 out of 1 services\n")
+		s.Await("the end of shop_db", func() bool { return s.Snapshot().ServiceByName("shop_db") == nil })
 		if got := s.Ctl("service ls --format '{{.Name}} {{.Replicas}} {{.Image}}'"); got != "shop_web 3/3 nginx:2\n" {
 			t.Errorf("the services are %q, want shop_web with 3 replicas of nginx:2", got)
 		}

@@ -3,6 +3,7 @@ package cli_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -101,15 +102,15 @@ func TestAFailedMigrationLeavesItsDependentsUnchanged(t *testing.T) {
 	inShop(t, func(s shop) {
 		s.write("shop.yml", s.deployFirstVersion("crash")+
 			"  worker: {image: app, depends_on: [app]}\n  report: {image: app, deploy: *quick, depends_on: {migrate: {condition: service_completed_successfully, required: false}}}\n")
-		// The second deployment finds the run that has failed in the first.
-		for _, want := range []string{"Updating service shop_migrate\nCreating service shop_report\n", ""} {
+		// The second deployment runs the job again.
+		for i, want := range []string{"Updating service shop_migrate\nCreating service shop_report\n", "Updating service shop_migrate\n"} {
 			r := s.run("deploy", "--quiet", "shop")
 			if r.Code != 1 || r.Out != want {
 				t.Errorf("exit code %d, output %q; want 1 and %q", r.Code, r.Out, want)
 			}
 			wantInOrder(s.T, r.Err, "ctl: service shop_app stays unchanged, because service shop_migrate has failed\n", "service shop_admin stays unchanged, because service shop_migrate has failed\n",
-				"ctl: service shop_worker is not created, because service shop_migrate has failed\n", "service shop_migrate: run 2 of the job did not complete", "ctl service update --force shop_migrate")
-			if want != "" {
+				"ctl: service shop_worker is not created, because service shop_migrate has failed\n", fmt.Sprintf("service shop_migrate: run %d of the job did not complete", i+2))
+			if i == 0 {
 				wantInOrder(s.T, r.Err, "services.report.depends_on.migrate: service shop_migrate has failed; the deployment continues")
 			}
 		}
@@ -149,39 +150,71 @@ func TestTheUpdateOfAnEarlierDeploymentDelaysTheDependents(t *testing.T) {
 	})
 }
 
-func TestADependencyThatCannotBeMetCausesAWarning(t *testing.T) {
+func TestANecessaryConditionThatCanNeverBeMetIsRefused(t *testing.T) {
 	t.Parallel()
-	const atOnce, ordered = "shop_admin shop_app shop_migrate shop_store", "shop_store shop_migrate shop_app shop_admin"
-	const warning = "no effect: all services start at the same time, because "
-	for name, tt := range map[string]struct {
-		old, new, flag string
-		order, want    string
-	}{
-		"detached":      {flag: "--detach", order: atOnce, want: "line 6: services.app.depends_on.migrate: " + warning + "--detach does not wait for the condition service_completed_successfully\n"},
-		"no job":        {old: "{mode: replicated-job, restart_policy: {condition: none}}", new: "*quick", order: atOnce, want: warning + "service shop_migrate is no job"},
-		"healthy job":   {old: "service_completed_successfully", new: "service_healthy", order: atOnce, want: warning + "service shop_migrate is a job"},
-		"cycle":         {old: `17",`, new: `17", depends_on: [app],`, order: atOnce, want: "services.store.depends_on.app: " + warning + "service shop_app is part of a cycle"},
-		"missing":       {old: "{store: {", new: "{db: {", order: atOnce, want: warning + "the deployment has no service shop_db\n"},
-		"not required":  {old: "{store: {", new: "{db: {condition: service_healthy, required: false}, store: {", order: ordered, want: "depends_on.db: no effect, because the deployment has no service shop_db\n"},
-		"needs no wait": {old: "[app]", new: "[app, db]", order: ordered, want: "depends_on.db: no effect, because the deployment has no service shop_db\n"},
+	const never = " can never be met, because "
+	for want, edit := range map[string][2]string{
+		"line 6: services.app.depends_on.migrate: service_completed_successfully" + never + "service shop_migrate is no job": {"{mode: replicated-job, restart_policy: {condition: none}}", "*quick"},
+		"service_healthy" + never + "service shop_migrate is a job":                                                          {"service_completed_successfully", "service_healthy"},
+		never + "the deployment has no service shop_db\n":                                                                    {"{store: {", "{db: {"},
+		never + "job shop_migrate has a schedule":                                                                            {"[complete]", "[complete]\n    x-skep: {schedule: 0 3 * * *}"},
+		"is part of a cycle of dependencies":                                                                                 {`17",`, `17", depends_on: {app: {condition: service_healthy}},`},
+	} {
+		inShop(t, func(s shop) {
+			s.write("shop.yml", strings.Replace(migrationFile, edit[0], edit[1], 1))
+			check(t, s.run("deploy", "shop"), 1, "", want)
+			s.wantNoChange()
+		})
+	}
+}
+
+func TestTheOtherDependenciesKeepTheirOrderBesideOneWithoutEffect(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ old, new, want string }{
+		"cycle":         {`17",`, `17", depends_on: [app],`, "services.store.depends_on.app: no effect, because service shop_app is part of a cycle"},
+		"not required":  {"{store: {", "{db: {condition: service_healthy, required: false}, store: {", "depends_on.db: no effect, because the deployment has no service shop_db\n"},
+		"needs no wait": {"[app]", "[app, db]", "depends_on.db: no effect, because the deployment has no service shop_db\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			inShop(t, func(s shop) {
 				s.write("shop.yml", strings.Replace(migrationFile, tt.old, tt.new, 1))
-				r := s.run("deploy", strings.Fields("--quiet "+tt.flag+" shop")...)
-				check(t, r, 0, "Creating service "+strings.ReplaceAll(tt.order, " ", "\nCreating service ")+"\n", tt.want)
+				check(t, s.run("deploy", "--quiet", "shop"), 0, "Creating service shop_store\nCreating service shop_migrate\nCreating service shop_app\nCreating service shop_admin\n", tt.want)
 			})
 		})
 	}
 }
 
-func TestADeploymentDoesNotWaitForAScheduledJob(t *testing.T) {
+func TestADetachedDeploymentKeepsTheOrder(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s shop) {
-		s.write("shop.yml", strings.Replace(s.deployFirstVersion("crash"), "[crash]", "[crash]\n    x-skep: {schedule: 0 3 * * *}", 1))
-		check(t, s.run("deploy", "shop"), 0, "Updating service shop_app\n", "because job shop_migrate has a schedule, so a deployment starts no run; add x-skep: {run-on-deploy: true} to it\n")
+		next := s.deployFirstVersion("crash")
+		check(t, s.run("deploy", "--detach", "shop"), 1, "", "service shop_app stays unchanged, because service shop_migrate has failed")
+		s.write("shop.yml", strings.NewReplacer("[crash]", "[complete]", `"admin:2",`, `"admin:2", command: [hang],`).Replace(next))
+		check(t, s.run("deploy", "--detach", "shop"), 0, "Updating service shop_migrate\nUpdating service shop_app\nUpdating service shop_admin\n")
 	})
+}
+
+func TestPruneRemovesAServiceAfterTheSuccessUnlessItIsInTheWay(t *testing.T) {
+	t.Parallel()
+	for keys, isInTheWay := range map[string]bool{
+		"ports: [80]": false, "volumes: [/srv:/srv]": false,
+		"ports: [8080:80]": true, "ports: [{target: 80, published: 8080, mode: host}]": true, "volumes: [data:/data]": true,
+	} {
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			deploy := func(name, program string) string {
+				return s.DeployFiles(map[string]string{"stack.yml": "volumes: {data: {}}\nservices: {" + name + ": {image: app, command: [" + program + "], " + keys + "}}"}) + " --prune"
+			}
+			s.Ctl(deploy("old", "serve"))
+			s.Want(deploy("new", "missing"), 1)
+			if isKept := s.Snapshot().ServiceByName("s_old") != nil; isKept == isInTheWay {
+				t.Errorf("%s: after a failure, the old service exists: %v", keys, isKept)
+			}
+			if out := s.Ctl(deploy("new", "serve")); !isInTheWay && out != "Updating service s_new\nRemoving service s_old\n" {
+				t.Errorf("%s: got %q, want the removal last", keys, out)
+			}
+		})
+	}
 }
 
 func TestAPortIsReleasedBeforeItIsTakenDespiteDependencies(t *testing.T) {
@@ -190,7 +223,7 @@ func TestAPortIsReleasedBeforeItIsTakenDespiteDependencies(t *testing.T) {
 		"the next owner waits": {next: "a: {image: app, ports: [8080:80]}, b: {image: app, depends_on: {c: {condition: service_healthy}}}",
 			out: "Creating service shop_c\nUpdating service shop_b\nCreating service shop_a\n"},
 		"the owner depends on the next one": {next: "a: {image: app, ports: [8080:80]}, b: {image: app, depends_on: [a]}",
-			out: "Updating service shop_b\nCreating service shop_a\n", warning: "services.a.ports: no effect: all services start at the same time"},
+			out: "Updating service shop_b\nCreating service shop_a\n", warning: "services.b.depends_on.a: no effect, because service shop_a is part of a cycle"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -18,6 +18,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/registry"
 	"github.com/skep-project/skep/internal/phrase"
@@ -27,7 +28,7 @@ import (
 )
 
 // answerTimeout bounds the wait for the digest of an image.
-const answerTimeout = 5 * time.Second
+const answerTimeout = 10 * time.Second
 
 // errLate ends that wait.
 var errLate = fmt.Errorf("no answer within %v", answerTimeout)
@@ -39,6 +40,11 @@ type Resolver struct {
 	auths   map[string]*modelv1.RegistryAuth
 	// refused lists, for each image without a digest, the services for which it was tried.
 	refused map[string][]string
+	// failures has the last error for each of these images, and silent the registries that have not answered in time.
+	failures map[string]error
+	silent   map[string]bool
+	// unchecked has the tags for which a service keeps its image, because the registry has not told the current one.
+	unchecked []string
 	// platforms has the stored form, by the image with its digest.
 	platforms map[string][]string
 }
@@ -46,7 +52,7 @@ type Resolver struct {
 // New returns a resolver that asks the managers through api.
 func New(api *conn.Conn) *Resolver {
 	return &Resolver{api: api, digests: make(map[string]string), auths: make(map[string]*modelv1.RegistryAuth), refused: make(map[string][]string),
-		platforms: make(map[string][]string)}
+		failures: make(map[string]error), silent: make(map[string]bool), platforms: make(map[string][]string)}
 }
 
 // Credentials returns the credentials for an image's registry from the user's Docker configuration.
@@ -71,49 +77,88 @@ func (r *Resolver) Credentials(ctx context.Context, image, instead string) (*mod
 	return found, nil
 }
 
-// Pin returns the image with the digest that its tag has now, so that all nodes run the same image.
-// It warns if the digest is not known, and then returns the image as typed. An error means that the
-// managers would refuse a change too. Without auth, the managers use the credentials of service, which
-// is a ref or empty.
-func (r *Resolver) Pin(ctx context.Context, image, service string, auth *modelv1.RegistryAuth) (string, error) {
+// ErrNoAnswer is in the error of Pin for a new image whose registry has said neither whether it has the image nor whether the
+// caller may pull it. The nodes would then start whatever image they have under that name.
+var ErrNoAnswer = errors.New("the registry does not answer")
+
+// Pin returns the image with the digest that its tag has now, so that all nodes run the same image. running is the image that the
+// service has, or empty. Without auth, the managers use the credentials of service, which is a ref or empty.
+//
+// If the digest is not known and the tag is that of running, Pin returns running; see [Resolver.Unchecked]. If the registry lacks
+// another image or refuses the login, Pin warns and returns the image as typed, because the nodes can have the image or a login.
+func (r *Resolver) Pin(ctx context.Context, image, running, service string, auth *modelv1.RegistryAuth) (string, error) {
 	if strings.Contains(image, "@") || registry.Of(image) == "" { // the swarm refuses an image that is not valid
 		return image, nil
 	}
-	if answer := r.digests[image]; answer != "" {
-		return answer, nil
-	}
-	tried := r.refused[image]
-	if len(tried) > 0 && (service == "" || auth != nil || slices.Contains(tried, service)) {
-		return image, nil
-	}
-	answer, err := r.resolve(ctx, &controlv1.ResolveImageRequest{Image: image, Service: service, RegistryAuth: auth})
-	if ctx.Err() != nil {
+	isFirst := r.failures[image] == nil
+	pinned, err := r.digestOf(ctx, image, service, auth)
+	switch {
+	case ctx.Err() != nil:
 		return "", context.Cause(ctx)
+	case err == nil, isGeneralRefusal(err):
+		return pinned, err
 	}
-	if isGeneralRefusal(err) {
-		return "", err
+	hasAnswered := phrase.IsMissingImage(err.Error()) || phrase.IsRefusedPull(err.Error()) || errdefs.IsNotImplemented(err)
+	switch isSame := running != "" && SameTag(image, running); {
+	case isSame && (!hasAnswered || strings.Contains(running, "@")):
+		if !slices.Contains(r.unchecked, image) {
+			r.unchecked = append(r.unchecked, image)
+		}
+		return running, nil
+	case !hasAnswered:
+		return "", fmt.Errorf("%w for image %s: %v", ErrNoAnswer, image, err) //nolint:errorlint // the kind of the manager's error must not decide the exit code
+	case !isFirst:
+	case phrase.IsMissingImage(err.Error()): // the rest does not matter then
+		r.api.Streams().Warn(err.Error())
+	default:
+		r.api.Streams().Warn(fmt.Sprintf("the digest of image %s is not known, so nodes may run different images of this tag: %v", image, err))
 	}
-	if err == nil {
-		r.digests[image] = answer.GetImage()
-		return answer.GetImage(), nil
-	}
-	if len(tried) == 0 {
-		r.warn(image, err)
-	}
-	if errors.Is(err, errLate) { // other credentials would not help
-		r.digests[image] = image
-	}
-	r.refused[image] = append(tried, service)
 	return image, nil
 }
 
-// warn reports why an image has no digest.
-func (r *Resolver) warn(image string, err error) {
-	text := err.Error()
-	if !phrase.IsMissingImage(text) { // the rest does not matter then
-		text = fmt.Sprintf("the digest of image %s is not known, so nodes may run different images of this tag: %s", image, text)
+// digestOf returns an image with its digest, or the error of the last attempt. It asks again only with other credentials.
+func (r *Resolver) digestOf(ctx context.Context, image, service string, auth *modelv1.RegistryAuth) (string, error) {
+	if answer := r.digests[image]; answer != "" {
+		return answer, nil
 	}
-	r.api.Streams().Warn(text)
+	tried, host := r.refused[image], registry.Of(image)
+	switch {
+	case len(tried) > 0 && (service == "" || auth != nil || slices.Contains(tried, service)):
+		return "", r.failures[image]
+	case r.silent[host]: // each further image would cost the same wait
+		r.failures[image] = errLate
+		return "", errLate
+	}
+	answer, err := r.resolve(ctx, &controlv1.ResolveImageRequest{Image: image, Service: service, RegistryAuth: auth})
+	if err != nil {
+		r.refused[image], r.failures[image], r.silent[host] = append(tried, service), err, errors.Is(err, errLate)
+		return "", err
+	}
+	r.digests[image] = answer.GetImage()
+	return answer.GetImage(), nil
+}
+
+// Unchecked returns an error with the exit code [iostreams.ExitPartial] if a service keeps its image because the current digest
+// of its tag is not known. Otherwise it returns nil.
+func (r *Resolver) Unchecked() error {
+	var errs []error
+	for _, image := range r.unchecked {
+		err := fmt.Errorf("the tag %s may have a newer image, which is not deployed: %v", image, r.failures[image]) //nolint:errorlint // as in Pin
+		errs = append(errs, &iostreams.Error{Code: iostreams.ExitPartial, Err: err})
+	}
+	return errors.Join(errs...)
+}
+
+// SameTag reports whether two images have the same repository and tag, whatever their digests are.
+func SameTag(a, b string) bool {
+	tagOf := func(image string) string {
+		repository, tag := formatter.Repository(image)
+		if tag == "<none>" {
+			tag = "latest"
+		}
+		return repository + ":" + tag
+	}
+	return tagOf(a) == tagOf(b)
 }
 
 // resolve asks a manager for the image with its digest.

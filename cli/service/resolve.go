@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
@@ -68,7 +69,7 @@ func (f imageFlags) pinUpdate(ctx context.Context, own *modelv1.TaskTemplate, re
 func (f imageFlags) pin(ctx context.Context, t, own *modelv1.TaskTemplate, service string, auth *modelv1.RegistryAuth) (err error) {
 	resolves := !f.c.Bool("no-resolve-image")
 	if resolves {
-		if t.Container.Image, err = f.resolver.Pin(ctx, t.GetContainer().GetImage(), service, auth); err != nil {
+		if t.Container.Image, err = f.digest(ctx, t.GetContainer().GetImage(), own.GetContainer().GetImage(), service, auth); err != nil {
 			return err
 		}
 	}
@@ -80,4 +81,13 @@ func (f imageFlags) pin(ctx context.Context, t, own *modelv1.TaskTemplate, servi
 		clusterspec.SetPlatforms(t, nil)
 	}
 	return nil
+}
+
+// digest is [resolver.Resolver.Pin] with the hint for the commands of services.
+func (f imageFlags) digest(ctx context.Context, image, running, service string, auth *modelv1.RegistryAuth) (string, error) {
+	pinned, err := f.resolver.Pin(ctx, image, running, service, auth)
+	if errors.Is(err, resolver.ErrNoAnswer) {
+		return "", iostreams.WithHint(err, "to use the image that each node has under this name, add --no-resolve-image")
+	}
+	return pinned, err
 }

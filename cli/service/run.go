@@ -114,6 +114,6 @@ func prepareRun(ctx context.Context, c *cli.Context, api *conn.Conn, req *contro
 	if req.RegistryAuth, err = images.credentials(ctx, req.GetImage(), "so the job uses those of the service"); err != nil || c.Bool("no-resolve-image") {
 		return err
 	}
-	req.Image, err = images.resolver.Pin(ctx, req.GetImage(), req.GetRef(), req.GetRegistryAuth())
+	req.Image, err = images.digest(ctx, req.GetImage(), "", req.GetRef(), req.GetRegistryAuth())
 	return err
 }

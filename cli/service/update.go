@@ -36,7 +36,7 @@ func update(s *iostreams.Streams) *cli.Command {
 				return rollBack(ctx, c, api)
 			}
 			ref, images := c.Args().First(), newImageFlags(c, api)
-			return change(ctx, c, api, ref, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
+			err := change(ctx, c, api, ref, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
 				req.Spec, req.Template, err = spec.Update(c, host(s), v.GetService().GetSpec(), v.GetTemplate())
 				if err != nil {
 					return err
@@ -59,6 +59,7 @@ func update(s *iostreams.Streams) *cli.Command {
 				}
 				return images.pinUpdate(ctx, v.GetTemplate(), req)
 			})
+			return converge.AndThen(ctx, err, images.resolver.Unchecked)
 		}),
 	}
 }

@@ -19,7 +19,7 @@ func deployFlags() []cli.Flag {
 	return []cli.Flag{
 		fileFlag(),
 		ignoreFlag(),
-		&cli.BoolFlag{Name: "prune", Usage: "remove the services of the stack that the files do not contain"},
+		&cli.BoolFlag{Name: "prune", Usage: "after a successful deployment, remove the services of the stack that the files do not contain"},
 		&cli.StringFlag{Name: "resolve-image", Value: resolveAlways, Usage: "always, changed or never: update the digests of all images, only of those that the files have changed, or of none"},
 		&cli.BoolFlag{Name: secretsFlag, Usage: "apply the changed data of secrets too, not only that of configs"},
 		&cli.BoolFlag{Name: sharedFlag, Usage: "apply changed data that services outside the stack use, and update these services too"},
@@ -93,6 +93,9 @@ func diff(s *iostreams.Streams) *cli.Command {
 			actions, err := d.plan(ctx)
 			if err != nil {
 				return err
+			}
+			if err := d.images.Unchecked(); err != nil {
+				s.Warnings(strings.Split(err.Error(), "\n"))
 			}
 			for _, a := range actions {
 				for _, line := range a.diffLines() {

@@ -69,6 +69,8 @@ type action struct {
 	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
 	service   string
 	dependsOn []stackspec.Dependency
+	// afterSuccess is true if the action waits until all services have converged.
+	afterSuccess bool
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
 	// change is the request of the step for the dry run, or nil. path is the place of its object in the stack files.
@@ -76,8 +78,8 @@ type action struct {
 	path   stackspec.Path
 }
 
-// plan returns the actions in their order: objects come before those that refer to them, and services that are removed
-// or give up a port before those that may take it over. Each service comes after its dependencies. It returns one error for
+// plan returns the actions in their order: objects come before those that refer to them, and services that
+// give up a port or a volume before those that take it over. Each service comes after its dependencies. It returns one error for
 // each known fault and for each refusal of the leader.
 //
 // A missing external object is a fault. Its action is only for the dry run, which would otherwise refuse each service
@@ -98,20 +100,22 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	if d.c.Bool("prune") {
 		removals = d.postponeRemovals(d.prunedServices(), services)
 	}
-	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), removals, services, d.outsideUpdates(services))
+	early, late := splitAtSuccess(removals)
+	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), early, services, d.outsideUpdates(services), late)
 	err := d.dryRun(ctx, actions)
 	return actions, errors.Join(d.err(), err)
 }
 
-// prunedServices removes the services that the files no longer have.
-func (d *deployment) prunedServices() (actions []action) {
-	left := d.have.services
-	for _, name := range d.leftServices() {
-		request := &controlv1.RemoveServiceRequest{Ref: formatter.ID(left[name].GetService().GetId())}
-		actions = append(actions, action{step: removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], sign: "-", object: "service " + name,
-			path: stackspec.Path{"services"}, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_RemoveService{RemoveService: request}}})
+// splitAtSuccess returns the actions that do not wait for the success of the deployment, and those that do.
+func splitAtSuccess(actions []action) (early, late []action) {
+	for _, a := range actions {
+		if a.afterSuccess {
+			late = append(late, a)
+		} else {
+			early = append(early, a)
+		}
 	}
-	return actions
+	return early, late
 }
 
 // missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the

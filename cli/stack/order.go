@@ -9,53 +9,49 @@ import (
 	"github.com/skep-project/skep/internal/servicemode"
 )
 
-// allAtOnce begins the warning about a dependency that a deployment cannot follow.
-const allAtOnce = "no effect: all services start at the same time, because "
-
 // orderedServices returns the services in the order of their deployment, each with the dependencies that the deployment
-// follows. If it cannot follow one that is necessary, it warns and follows none.
+// follows. A dependency that can never be met is a fault if it is necessary. Otherwise it causes a warning.
 func (d *deployment) orderedServices() []stackspec.Service {
 	services := slices.Clone(d.Services)
 	slices.SortStableFunc(services, func(a, b stackspec.Service) int { return cmp.Compare(len(d.releasedPorts(b)), len(d.releasedPorts(a))) })
-	if d.selectDependencies(services) {
-		d.addPortDependencies(services)
-		ordered, cycle := dependenciesFirst(services)
-		if cycle == nil {
-			return ordered
-		}
-		d.warn(cycle.Path, allAtOnce+"service %s is part of a cycle of dependencies", cycle.Service)
+	all := byName(services, serviceName)
+	for i, s := range services {
+		services[i].DependsOn = slices.DeleteFunc(slices.Clone(s.DependsOn), func(on stackspec.Dependency) bool {
+			why := d.obstacle(on, all)
+			if why != "" {
+				d.reject(on, why)
+			}
+			return why != ""
+		})
 	}
-	for i := range services {
-		services[i].DependsOn = nil
+	d.addPortDependencies(services)
+	if ordered, hasCycle := dependenciesFirst(services); !hasCycle {
+		return ordered
 	}
-	return services
+	d.breakCycles(services)
+	ordered, _ := dependenciesFirst(services)
+	return ordered
+}
+
+func serviceName(s stackspec.Service) string { return s.Spec.GetName() }
+
+// isNecessary reports whether a service must not be deployed without its dependency. Docker Swarm ignores a list of names, so
+// its files can have any.
+func isNecessary(on stackspec.Dependency) bool {
+	return !on.Optional && on.Condition != stackspec.Started
+}
+
+// reject reports a dependency that the deployment cannot follow.
+func (d *deployment) reject(on stackspec.Dependency, why string) {
+	if isNecessary(on) {
+		d.fault(on.Path, fmt.Errorf("%s can never be met, because %s", on.Condition, why))
+	} else {
+		d.warn(on.Path, "no effect, because %s", why)
+	}
 }
 
 func (d *deployment) warn(at stackspec.Path, format string, args ...any) {
 	d.streams().Warn(d.describe(stackspec.Fault{Path: at, Text: fmt.Sprintf(format, args...)}))
-}
-
-// selectDependencies removes the dependencies that cannot be met from services, each with a warning. It reports whether
-// some are left, and all that were removed were optional or needed no wait.
-func (d *deployment) selectDependencies(services []stackspec.Service) bool {
-	all := byName(services, func(s stackspec.Service) string { return s.Spec.GetName() })
-	left, complete := 0, true
-	for i, s := range services {
-		services[i].DependsOn = nil
-		for _, on := range s.DependsOn {
-			switch why := d.obstacle(on, all); {
-			case why == "":
-				services[i].DependsOn = append(services[i].DependsOn, on)
-				left++
-			case on.Optional || on.Condition == stackspec.Started:
-				d.warn(on.Path, "no effect, because %s", why)
-			default:
-				d.warn(on.Path, allAtOnce+"%s", why)
-				complete = false
-			}
-		}
-	}
-	return left > 0 && complete
 }
 
 // obstacle returns why the deployment cannot meet a dependency on one of the services, or "".
@@ -72,8 +68,6 @@ func (d *deployment) obstacle(on stackspec.Dependency, services map[string]stack
 		return "service " + on.Service + " is a job, so it does not stay healthy; use the condition " + string(stackspec.Completed)
 	case !other.RunOnDeploy && scheduleAfter(d.have.services[on.Service].GetService().GetSpec(), other.Spec) != nil:
 		return "job " + on.Service + " has a schedule, so a deployment starts no run; add x-skep: {run-on-deploy: true} to it"
-	case d.c.Bool("detach"):
-		return "--detach does not wait for the condition " + string(on.Condition)
 	}
 	return ""
 }
@@ -98,10 +92,9 @@ func (d *deployment) addPortDependencies(services []stackspec.Service) {
 	}
 }
 
-// dependenciesFirst puts each service after those on which it depends, and otherwise keeps their order. If that is impossible,
-// it returns a dependency that closes a cycle.
-func dependenciesFirst(services []stackspec.Service) (ordered []stackspec.Service, cycle *stackspec.Dependency) {
-	all := byName(services, func(s stackspec.Service) string { return s.Spec.GetName() })
+// dependenciesFirst puts each service after those on which it depends, and otherwise keeps their order. A cycle makes that impossible.
+func dependenciesFirst(services []stackspec.Service) (ordered []stackspec.Service, hasCycle bool) {
+	all := byName(services, serviceName)
 	finished := make(map[string]bool) // false while the dependencies of a service are visited
 	var visit func(name string)
 	visit = func(name string) {
@@ -110,16 +103,46 @@ func dependenciesFirst(services []stackspec.Service) (ordered []stackspec.Servic
 		}
 		finished[name] = false
 		for _, on := range all[name].DependsOn {
-			if visit(on.Service); !finished[on.Service] {
-				cycle = cmp.Or(cycle, &on)
-			}
+			visit(on.Service)
+			hasCycle = hasCycle || !finished[on.Service]
 		}
 		finished[name], ordered = true, append(ordered, all[name])
 	}
 	for _, s := range services {
-		visit(s.Spec.GetName())
+		visit(serviceName(s))
 	}
-	return ordered, cycle
+	return ordered, hasCycle
+}
+
+// breakCycles rejects each dependency that closes a cycle. It keeps the necessary ones first, and then those for ports.
+func (d *deployment) breakCycles(services []stackspec.Service) {
+	kept := make(map[string][]stackspec.Dependency)
+	var leadsTo func(from, to string, seen map[string]bool) bool
+	leadsTo = func(from, to string, seen map[string]bool) bool {
+		if from == to || seen[from] {
+			return from == to
+		}
+		seen[from] = true
+		return slices.ContainsFunc(kept[from], func(on stackspec.Dependency) bool { return leadsTo(on.Service, to, seen) })
+	}
+	isForPort := func(on stackspec.Dependency) bool { return !isNecessary(on) && on.Path[len(on.Path)-1] == "ports" }
+	isOther := func(on stackspec.Dependency) bool { return !isNecessary(on) && !isForPort(on) }
+	for _, selects := range []func(stackspec.Dependency) bool{isNecessary, isForPort, isOther} {
+		for _, s := range services {
+			for _, on := range s.DependsOn {
+				switch name := serviceName(s); {
+				case !selects(on):
+				case leadsTo(on.Service, name, map[string]bool{}):
+					d.reject(on, "service "+on.Service+" is part of a cycle of dependencies")
+				default:
+					kept[name] = append(kept[name], on)
+				}
+			}
+		}
+	}
+	for i, s := range services {
+		services[i].DependsOn = kept[serviceName(s)]
+	}
 }
 
 // isAwaited reports whether a service of the stack waits for the tasks of the service with the name.

@@ -2,6 +2,7 @@ package stack
 
 import (
 	"cmp"
+	"fmt"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
@@ -45,13 +46,25 @@ func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
 	}
 	if cause != "" {
 		first = last.GetNumber() + 1 // the request fails if another run starts before it
-		u.request.Template = proto.CloneOf(cmp.Or(u.request.GetTemplate(), old.GetTemplate()))
-		u.request.Template.Force++
-		u.differences, u.goal.NoRun = append(u.differences, newRun(cause)), false
+		u.forceRun(old, cause)
 	}
 	u.request.Spec = proto.CloneOf(u.request.GetSpec())
 	u.request.Spec.Labels[stackspec.RunLabel] = strconv.FormatUint(first, 10)
 }
 
-// newRun describes that the deployment runs a scheduled job.
+// repeatFailedRun lets the update of a job without a schedule start another run if the last one has failed.
+func (u *update) repeatFailedRun(old *controlv1.ServiceView) {
+	if last := servicemode.LastRun(old.GetService()); last.GetEndedAt() != 0 && last.GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+		u.forceRun(old, fmt.Sprintf("run %d has not completed", last.GetNumber()))
+	}
+}
+
+// forceRun lets the update start a run of a job.
+func (u *update) forceRun(old *controlv1.ServiceView, cause string) {
+	u.request.Template = proto.CloneOf(cmp.Or(u.request.GetTemplate(), old.GetTemplate()))
+	u.request.Template.Force++
+	u.differences, u.goal.NoRun = append(u.differences, newRun(cause)), false
+}
+
+// newRun describes that the deployment runs a job whose containers do not change, or that has a schedule.
 func newRun(cause string) difference { return difference{"+", "run", "", "now, because " + cause} }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/converge"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 )
 
@@ -24,8 +25,9 @@ type sequence struct {
 	postponed map[string]string
 }
 
-// apply does the actions and, without --detach, waits until all services have converged.
+// apply does the actions and waits until all services have converged. With --detach, it waits only for dependencies.
 func (d *deployment) apply(ctx context.Context, actions []action) error {
+	actions, removals := splitAtSuccess(actions)
 	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions,
 		done: map[string]bool{}, givenUp: map[string]string{}, postponed: map[string]string{}}
 	for {
@@ -44,11 +46,28 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 			return err
 		}
 	}
-	if d.c.Bool("detach") {
-		return nil
+	var err error
+	waits := !d.c.Bool("detach") || len(seq.givenUp) > 0 // the wait has the error of the failed service
+	if waits {
+		err = seq.group.Finish(ctx, "ctl stack ps "+d.Name)
 	}
-	err := seq.group.Finish(ctx, "ctl stack ps "+d.Name)
+	if err = converge.Join(d.images.Unchecked(), err, seq.prune(ctx, removals, err)); !waits {
+		return err
+	}
 	return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPorts(ctx, d.api, inStack(d.Name)) })
+}
+
+// prune does the removals, unless the result of the wait is a failure.
+func (seq *sequence) prune(ctx context.Context, removals []action, result error) error {
+	var steps []step
+	for _, a := range removals {
+		if result == nil || iostreams.Code(result) == iostreams.ExitPartial {
+			steps = append(steps, a.step)
+		} else {
+			seq.streams().Info("%s is not removed, because the deployment has not succeeded", a.object)
+		}
+	}
+	return runAll(ctx, seq.api, steps)
 }
 
 // pendingChanges returns the services that wait for a change.

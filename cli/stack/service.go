@@ -2,6 +2,8 @@ package stack
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -88,7 +90,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 // should not be.
 func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
 	typed, stored := s.Spec.GetLabels()[stackspec.ImageLabel], old.GetTemplate().GetContainer().GetImage()
-	same := tagOf(stored) == tagOf(typed) // the label with the typed image stays after a rollback and "service update --image"
+	same := resolver.SameTag(stored, typed) // the label with the typed image stays after a rollback and "service update --image"
 	if d.c.Bool("with-registry-auth") && len(d.Faults) == 0 {
 		if auth, err = d.images.Credentials(ctx, typed, "so nodes pull its images without credentials"); err != nil {
 			return nil, err
@@ -103,7 +105,11 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		mode = resolveNever
 	}
 	if mode == resolveAlways || mode == resolveChanged && !same {
-		if image, err = d.images.Pin(ctx, typed, service, auth); err != nil {
+		image, err = d.images.Pin(ctx, typed, stored, service, auth)
+		if errors.Is(err, resolver.ErrNoAnswer) {
+			d.fault(s.Path.With("image"), fmt.Errorf("%w; to use the image that each node has under this name, add --resolve-image never", err))
+			image = typed
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -115,15 +121,6 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		clusterspec.SetPlatforms(s.Template, d.images.Platforms(ctx, image, service, auth))
 	}
 	return auth, nil
-}
-
-// tagOf returns an image with its tag but without its digest.
-func tagOf(image string) string {
-	repository, tag := formatter.Repository(image)
-	if tag == "<none>" {
-		tag = "latest"
-	}
-	return repository + ":" + tag
 }
 
 func (d *deployment) createService(ctx context.Context, s stackspec.Service, request *controlv1.CreateServiceRequest, plan planner) error {
@@ -261,6 +258,8 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	u.goal.NoRun = spec.GetSchedule() != nil
 	if s.RunOnDeploy {
 		u.addRun(old, revises)
+	} else if spec.GetSchedule() == nil && !revises {
+		u.repeatFailedRun(old)
 	}
 	return u, nil
 }
