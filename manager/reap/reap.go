@@ -47,7 +47,7 @@ type Task struct {
 	// HasAddress is true if the task has an address in a network. No other task can have it until the record of
 	// the task is deleted.
 	HasAddress bool
-	// Needed is true if package orchestrate still reads the task. The history contains it in addition to the others.
+	// Needed is true if package orchestrate still reads the task. If it is too old for the history, it stays in addition.
 	Needed bool
 	// Ran is true if the task has run. The newest such task of a slot stays in a history of more than one task, because
 	// failed attempts say nothing about the task that served.
@@ -148,7 +148,7 @@ func (in *Input) planSlot(tasks []Task, r *Result) {
 		if tasks[i].Ran && in.history() > 1 {
 			lastRan = i
 		}
-		if tasks[i].Desired != taskstate.Remove && !tasks[i].Needed {
+		if isRecent := len(tasks)-i <= in.history(); tasks[i].Desired != taskstate.Remove && (isRecent || !tasks[i].Needed) {
 			surplus++
 		}
 	}

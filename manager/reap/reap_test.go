@@ -82,6 +82,7 @@ func TestPlan(t *testing.T) {
 		{name: "unlimited history", s: Input{History: -1, Tasks: []Task{past(1), past(2), past(3), past(4), past(5), past(6), live(7)}}},
 		{name: "a task that moves is kept", s: Input{History: 1, Tasks: []Task{past(1), needed(past(2)), live(3)}}, delete: []int{1}},
 		{name: "the first attempt of an update is kept beside the history", s: Input{History: 2, Tasks: []Task{past(1), needed(past(2)), past(3), past(4), live(5)}}, delete: []int{1, 3}},
+		{name: "a recent task that is needed counts", s: Input{History: 2, Tasks: []Task{past(1), needed(past(2)), live(3)}}, delete: []int{1}},
 		{name: "history long enough to count restart attempts", s: Input{History: 1, MaxAttempts: 2, Tasks: []Task{past(1), past(2), past(3), live(4)}}, delete: []int{1}},
 		{name: "failures that count against a node are kept", s: Input{History: 1, Tasks: []Task{
 			failedAt(6*time.Minute, past(1)), failedAt(2*time.Minute, past(2)), failedAt(time.Minute, past(3)), live(4)}}, delete: []int{1}, wake: 3 * time.Minute},
