@@ -187,7 +187,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 	out := swarm.Service{
 		ID: idText(svc.GetId()), Meta: dockerMeta(svc.GetMeta()), Spec: storedSpec(v, v.GetTemplate(), defaults),
 		UpdateStatus:  dockerUpdateStatus(svc),
-		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: servicestatus.DesiredTasks(v), CompletedTasks: v.GetCompleted()},
+		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: desiredTasks(v), CompletedTasks: v.GetCompleted()},
 	}
 	spelled := spellingOf(v)
 	out.PreviousSpec = previousSpec(v, spelled, defaults)
@@ -265,4 +265,13 @@ func addressIn(a *modelv1.Attachment, networks []*controlv1.NetworkSummary) neti
 		}
 	}
 	return netip.PrefixFrom(address, address.BitLen())
+}
+
+// desiredTasks leaves out the nodes that get no task of a global service, as Docker does with those that are down. A service that
+// runs nowhere would then look complete, so it counts all of its nodes.
+func desiredTasks(v *controlv1.ServiceView) uint64 {
+	if v.GetDesired() == 0 {
+		return servicestatus.DesiredTasks(v)
+	}
+	return v.GetDesired()
 }

@@ -236,8 +236,13 @@ func checkViews(s *clitest.Swarm, want situation) {
 	if got := strings.TrimSpace(s.Ctl("service ls --filter name=s_app --format {{.Replicas}}")); got != want.replicas {
 		s.Errorf("service ls shows %q, want %q", got, want.replicas)
 	}
-	if got := dockerReplicas(s); !strings.HasPrefix(want.replicas, got) && !strings.Contains(want.replicas, "completed") {
-		s.Errorf("Docker's API has %s tasks, want %s", got, want.replicas)
+	var running, desired uint64
+	_, _ = fmt.Sscanf(want.replicas, "%d/%d", &running, &desired)
+	if v := s.View("s_app"); v.GetService().GetSpec().GetGlobal() != nil && v.GetLeftOut() < desired {
+		desired -= v.GetLeftOut() // as in Docker
+	}
+	if got := dockerReplicas(s); got != fmt.Sprintf("%d/%d", running, desired) {
+		s.Errorf("Docker's API has %s tasks, want %d/%d", got, running, desired)
 	}
 	counts := stats.CountObjects(s.Snapshot(), s.Snapshot().Now())
 	if missing, down := counts.MissingTasks["s_app"], counts.DownServices["s_app"] == 1; missing != want.missing || down != want.down {
