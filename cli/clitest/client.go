@@ -35,10 +35,14 @@ type Client struct {
 
 // Client creates a user with a role, and returns a machine that has the user's certificate as the context "far". The context is not
 // selected, so commands need --context far. The swarm needs Config.CA.
-func (s *Swarm) Client(user string, role modelv1.UserRole) *Client {
+func (s *Swarm) Client(user string, role modelv1.UserRole, changes ...func(*controlv1.CreateUserRequest)) *Client {
 	s.Helper()
 	key := must(ca.NewKey())
-	created, err := s.CreateUser(s.Ctx(), &controlv1.CreateUserRequest{RequestId: swarmtest.NewRequestID(), Name: user, Role: role, Csr: must(ca.NewCSR(key))})
+	req := &controlv1.CreateUserRequest{RequestId: swarmtest.NewRequestID(), Name: user, Role: role, Csr: must(ca.NewCSR(key))}
+	for _, change := range changes {
+		change(req)
+	}
+	created, err := s.CreateUser(s.Ctx(), req)
 	if err != nil {
 		s.Fatalf("create user %s, which needs Config.CA: %v", user, err)
 	}

@@ -26,6 +26,8 @@ type Goal struct {
 	// Rollback reports that the user requested a rollback, so that its completion is a
 	// success.
 	Rollback bool
+	// EarlierRollback is the start of a rollback that had completed before the command, or 0. It is no failure of the command.
+	EarlierRollback int64
 	// Moves reports that the update consists of moves of tasks, so that a failed move is a fault. For
 	// other goals, its message is the result of an earlier command.
 	Moves bool
@@ -196,7 +198,8 @@ func (r *Report) compareUpdate() {
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		r.Monitored = true
 		withdrawn := r.onlyWithdrawnLeft()
-		if !r.goal.Rollback && (r.Converged || withdrawn != nil) {
+		isExpected := r.goal.Rollback || r.goal.EarlierRollback != 0 && r.service.GetUpdate().GetStartedAt() == r.goal.EarlierRollback
+		if !isExpected && (r.Converged || withdrawn != nil) {
 			r.Fault = r.rolledBack()
 		}
 		r.Fault = cmp.Or(r.Fault, withdrawn)

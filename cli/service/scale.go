@@ -63,7 +63,7 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*sc
 	var taken []string
 	refused := conn.Each(ctx, refs(targets, byRef), func(ctx context.Context, ref string) error {
 		w := byRef[ref]
-		v, goal, err := apply(ctx, api, ref, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
+		v, goal, err := apply(ctx, api, ref, true, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
 			req.Spec, err = spec.Scale(v.GetService().GetSpec(), w.replicas)
 			return err
 		})

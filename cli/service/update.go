@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // keepsCredentials describes the result of an update that finds no credentials.
@@ -115,7 +116,7 @@ type edit func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) er
 
 // change updates a service, reports the result and waits for its tasks.
 func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fill edit) error {
-	v, goal, err := apply(ctx, api, ref, fill)
+	v, goal, err := apply(ctx, api, ref, onlyScales(c), fill)
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *control
 
 // apply updates the current service. After a conflicting change it reads the service
 // again and retries.
-func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*controlv1.ServiceView, progress.Goal, error) {
+func apply(ctx context.Context, api *conn.Conn, ref string, scales bool, fill edit) (*controlv1.ServiceView, progress.Goal, error) {
 	for try := 1; ; try++ {
 		v, err := get(ctx, api, ref)
 		if err != nil {
@@ -150,7 +151,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 			for _, what := range resp.GetDefaultsChanged() {
 				api.Streams().Info("defaults: %s", what)
 			}
-			goal := goalOf(v, req)
+			goal := goalOf(v, req, scales)
 			goal.Update = goal.Update || len(resp.GetDefaultsChanged()) > 0
 			goal.MountsFrom = req.GetVersion() + 1
 			goal.Version, goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
@@ -162,22 +163,29 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 	}
 }
 
-// goalOf returns what to wait for after req changed the service. A request that changes
-// nothing resumes a paused update, which can be paused again. Each change but a scale waits for an update in progress.
-func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progress.Goal {
+// onlyScales reports whether --replicas is the only change on a command line.
+func onlyScales(c *cli.Context) bool {
+	return c.IsSet("replicas") && !slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool {
+		return !slices.Contains([]string{"replicas", "detach", "d", "quiet", "q", "timeout"}, name)
+	})
+}
+
+// goalOf returns what to wait for after req changed the service. Each command but a scale needs the end of an update that is in
+// progress or paused, because it can repeat the command that has begun the update.
+func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest, scales bool) progress.Goal {
 	was := v.GetService()
 	goal := progress.Goal{Update: req.GetRollback() || req.GetTemplate() != nil || changesNetworks(v, req), Rollback: req.GetRollback()}
 	forced := req.GetTemplate().GetForce() > v.GetTemplate().GetForce()
 	goal.NoRun = !forced && cmp.Or(req.GetSpec(), was.GetSpec()).GetSchedule() != nil // a rollback has no spec, and keeps the schedule
-	scales := was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas()
 	switch r := rollout.Of(was); {
 	case goal.Update:
-	case r.Paused && proto.Equal(was.GetSpec(), req.GetSpec()):
+	case scales && was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas():
+		goal.Scale = true
+	case r.Paused, r.InProgress:
 		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
-	case r.InProgress && !scales:
-		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
-	default:
-		goal.Scale = scales
+	}
+	if was.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED {
+		goal.EarlierRollback = was.GetUpdate().GetStartedAt()
 	}
 	return goal
 }

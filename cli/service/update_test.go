@@ -24,7 +24,7 @@ func TestAChangeWaitsForTheUpdateInProgress(t *testing.T) {
 		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 3, progress.Goal{}},
 	} {
 		was := &controlv1.ServiceView{Service: &modelv1.Service{Spec: withReplicas(3), Update: &modelv1.UpdateStatus{State: tt.state}}}
-		if got := goalOf(was, &controlv1.UpdateServiceRequest{Spec: withReplicas(tt.replicas)}); got != tt.want {
+		if got := goalOf(was, &controlv1.UpdateServiceRequest{Spec: withReplicas(tt.replicas)}, true); got != tt.want {
 			t.Errorf("%s, from 3 to %d replicas: the goal is %+v, want %+v", tt.state, tt.replicas, got, tt.want)
 		}
 	}

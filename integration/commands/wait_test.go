@@ -1,11 +1,13 @@
 package commands
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/servicestatus"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 var bothManagers = map[string]clitest.Config{"current": {}, "0.4": {Previous: true}}
@@ -137,5 +139,76 @@ func TestADrainSucceedsIfItsDeadlineStopsTheLastTaskAtTheTimeout(t *testing.T) {
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		s.Want(create("--replicas 2 --constraint node.hostname!=dev01"+ownVolumes, "crash-on-3"), 1)
 		s.Want("node update --timeout 30s --availability drain dev02", 0, "stopped at the deadline, before a successor took over: s_app.")
+	})
+}
+
+func TestARepeatedUpdateWithAnotherSettingWaitsForItsVersion(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ flags, change, added string }{
+		"paused, label":         {"", "--args missing", "--label-add build=2"},
+		"paused, replicas":      {"", "--args missing", "--replicas 4"},
+		"in progress, replicas": {"--update-delay 10m", "--env-add V=2", "--replicas 4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+				with("--replicas 3 " + c.flags)(s)
+				s.Want(update+c.change+" s_app", 1)
+				r := s.RunLine(update + c.change + " " + c.added + " s_app")
+				if got := s.View("s_app").GetStatus(); r.Code == 0 {
+					t.Errorf("want a failure, got exit code 0 with %d of %d tasks updated", got.GetUpdated(), got.GetDesired())
+				}
+			})
+		})
+	}
+}
+
+func TestAGlobalJobEndsAfterItHasLostANodeWithAFailedTask(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lose func(*clitest.Swarm)
+		code int
+	}{
+		"drained": {do("node update --availability drain dev03"), 0},
+		"paused":  {do("node update --availability pause dev03"), 4},
+		"down":    {func(s *clitest.Swarm) { s.PowerOff(3) }, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+				deploy := s.Deploy("app: {image: alpine, command: [rejected-on-3, complete], deploy: {mode: global-job}}")
+				first := make(chan clitest.Result)
+				go func() { first <- s.RunLine(deploy) }()
+				time.Sleep(3 * time.Second)
+				c.lose(s)
+				for i, r := range []clitest.Result{<-first, s.RunLine(deploy)} {
+					if got := s.View("s_app").GetStatus(); r.Code != c.code {
+						t.Errorf("deployment %d: want exit code %d, got %d after %v: %v, %d of %d", i+1, c.code, r.Code, r.Took, got.GetState(), got.GetCompleted(), got.GetDesired())
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestDiscoveryDoesNotSeeTheFaultsOfNodes(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{CA: true}, func(s *clitest.Swarm) {
+		discovery := s.Client("traefik", modelv1.UserRole_USER_ROLE_DISCOVERY)
+		s.Observe(2, &modelv1.NodeStatus{
+			State:      modelv1.NodeState_NODE_STATE_READY,
+			Conditions: []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE}},
+		})
+		s.Want("service create --name job --mode global-job alpine complete", 4)
+		if r := discovery.Run("--context far service inspect --pretty job"); r.Code != 0 || strings.Contains(r.Out, "full disk") {
+			t.Errorf("want the job without the fault of dev02, got %v", r)
+		}
+	})
+}
+
+func TestAnUpdateToThePresentImageSucceedsAfterARollback(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		with("--update-failure-action rollback")(s)
+		s.Want(update+"--args crash s_app", 1)
+		s.Ctl(update + "--image alpine s_app")
 	})
 }

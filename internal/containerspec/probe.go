@@ -82,3 +82,8 @@ func DescribeCheck(h *modelv1.HealthCheck) string {
 	}
 	return ""
 }
+
+// IsMeantToServe reports whether a service has a port or a health check, so that the end of its program is a failure.
+func IsMeantToServe(spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) bool {
+	return len(spec.GetPorts())+len(t.GetHostPorts()) > 0 || DescribeCheck(t.GetContainer().GetHealth()) != ""
+}

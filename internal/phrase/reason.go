@@ -33,8 +33,13 @@ func IsNodeDown(reason string) bool { return strings.HasSuffix(reason, " "+NodeD
 func VolumeOn(volume, node string) string { return "volume " + volume + " is on " + node }
 
 // HeldByDownNode returns the part of reason which says that the node with a volume of the task is down, without a duration, or "".
-func HeldByDownNode(reason string) string {
-	const end = ", which " + NodeDown
+func HeldByDownNode(reason string) string { return heldBy(reason, NodeDown) }
+
+// HeldByPausedNode is HeldByDownNode for a node that is paused.
+func HeldByPausedNode(reason string) string { return heldBy(reason, "is paused") }
+
+func heldBy(reason, state string) string {
+	end := ", which " + state
 	if before, _, found := strings.Cut(reason, end); found && strings.Contains(before, " is on ") {
 		return before + end
 	}

@@ -214,7 +214,7 @@ func (j *judge) addNumberedSlots() {
 
 // addNodeSlots adds a slot for each member. A run that has ended has its own list of nodes.
 func (j *judge) addNodeSlots() {
-	hasEnded := j.run.GetEndedAt() != 0
+	hasEnded, hasCompleted := j.run.GetEndedAt() != 0, j.run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED
 	open := make(map[id.ID]Member, len(j.Members))
 	if !hasEnded && (j.run != nil || !j.isJob) {
 		for _, m := range j.Members {
@@ -228,7 +228,7 @@ func (j *judge) addNodeSlots() {
 		switch {
 		case isMember:
 			j.readMember(&s, m)
-		case hasEnded && s.task.EndedByItself(), j.isJob && s.phase == SlotCompleted:
+		case hasEnded && !hasCompleted && s.task.EndedByItself(), j.isJob && s.phase == SlotCompleted:
 		case holds(s.task): // it is about to leave a drained node, or one outside the constraints
 			s.isGuest = true
 		default:

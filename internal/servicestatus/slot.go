@@ -147,7 +147,7 @@ func (j *judge) readObserved(s *slotState) {
 	case !s.running:
 		s.phase = SlotStarting
 	case s.outdated:
-		s.phase = SlotOutdated
+		s.phase, s.leftOut = SlotOutdated, phrase.HeldByPausedNode(j.obstacleOf(s.successor))
 	default:
 		s.phase = SlotRunning
 	}
@@ -238,6 +238,7 @@ const maxLeftOutCauses = 10
 // add counts a slot, and adds its status if the caller wants it.
 func (j *judge) add(s *slotState) {
 	j.Running += oneIf(s.running)
+	j.serving += oneIf(s.serves)
 	j.Active += oneIf(holds(s.task))
 	j.Withdrawn += oneIf(s.withdrawn)
 	var failed *slot.Task
@@ -263,11 +264,11 @@ func (j *judge) add(s *slotState) {
 // count adds a slot that should have a task to the counts and the reason. It returns the task for the failure of the slot, or nil.
 func (j *judge) count(s *slotState) (failed *slot.Task) {
 	isLeftOut, isUpdated := s.leftOut != "", s.isReady() && !s.outdated
-	j.serving += oneIf(s.serves)
 	j.Ready += oneIf(s.isReady())
 	j.Updated += oneIf(isUpdated)
 	j.Status.Completed += oneIf(s.phase == SlotCompleted)
 	j.Status.LeftOut += oneIf(isLeftOut)
+	j.Outdated += oneIf(s.outdated && !isLeftOut && holds(s.task))
 	j.Absent += oneIf(isLeftOut && !s.running || s.isExcused && !holds(s.task))
 	j.excused += oneIf(s.isExcused && !s.running && s.phase != SlotCompleted)
 	if s.isReady() {

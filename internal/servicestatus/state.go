@@ -71,7 +71,7 @@ func (j *judge) conclude() {
 		needed := j.Desired - min(j.Desired, done)
 		j.Missing = needed - min(needed, j.Running+j.excused)
 		hasCompleted := done > 0 && needed <= j.Status.LeftOut // wherever it could
-		j.Status.Down = needed > 0 && j.serving == 0 && !hasCompleted || j.hasNoNode()
+		j.Status.Down = j.serving == 0 && (needed > 0 && !hasCompleted || j.hasNoNode())
 		j.State = j.serviceState()
 	}
 }
@@ -84,7 +84,7 @@ func (j *judge) blameService() {
 	if j.withoutImage > 0 && j.withoutImage+j.Status.LeftOut >= j.Desired && j.Ready == 0 {
 		j.blame(MissingImage, func() string { return j.imageError })
 	}
-	if (j.hasCompleted() || j.Status.Completed > 0 && !j.isUpdating()) && j.isMeantToServe() {
+	if (j.hasCompleted() || j.Status.Completed > 0 && !j.isUpdating()) && containerspec.IsMeantToServe(j.spec, j.Facts.Template(j.Service, j.target)) {
 		j.blame(ProgramEnded, func() string {
 			return fmt.Sprintf("%d of %d tasks have completed, but the service has a port or a health check", j.Status.Completed, j.Desired)
 		})
@@ -93,12 +93,25 @@ func (j *judge) blameService() {
 		j.blame(TaskWaits, func() string { return refusal })
 	}
 	if j.hasNoNode() {
-		j.blame(NoNode, func() string { return "each node is drained or does not satisfy the constraints" })
+		j.blame(NoNode, j.describeNoNode)
 	}
 	j.blameLeftOut()
 }
 
 func (j *judge) hasNoNode() bool { return j.spec.GetGlobal() != nil && j.Desired == 0 }
+
+// keepsExcludedTasks reports whether a global service runs only on nodes that its update excludes.
+func (j *judge) keepsExcludedTasks() bool {
+	return j.hasNoNode() && j.Running > 0 && j.Service.GetCurrent() != j.target
+}
+
+func (j *judge) describeNoNode() string {
+	text := "each node is drained or does not satisfy the constraints"
+	if j.keepsExcludedTasks() {
+		text += "; the tasks of the previous version keep running (--min-available 0 stops them)"
+	}
+	return text
+}
 
 func (j *judge) blameLeftOut() {
 	if j.Status.LeftOut > 0 {
@@ -109,13 +122,6 @@ func (j *judge) blameLeftOut() {
 // hasCompleted reports whether the tasks of all slots have completed, and no update replaces them.
 func (j *judge) hasCompleted() bool {
 	return j.Desired > 0 && j.Status.Completed >= j.Desired && j.Updated >= j.Desired
-}
-
-// isMeantToServe reports whether the service has a port or a health check.
-func (j *judge) isMeantToServe() bool {
-	template := j.Facts.Template(j.Service, j.target)
-	health := template.GetContainer().GetHealth()
-	return len(j.spec.GetPorts())+len(template.GetHostPorts()) > 0 || containerspec.DescribeCheck(health) != ""
 }
 
 // describePause returns the message of a paused update, with the name and the error of its task in place of the id.
@@ -133,7 +139,7 @@ func (j *judge) describePause() string {
 func (j *judge) serviceState() controlv1.ServiceStatus_State {
 	isChanging := j.isUpdating() && !j.rollout.AwaitsPromotion
 	switch reason := j.Reason; {
-	case reason == UpdatePaused, reason == NoRestart, reason == RegistryUnreachable, reason == ProgramEnded:
+	case reason == UpdatePaused, reason == NoRestart, reason == RegistryUnreachable, reason == ProgramEnded, j.keepsExcludedTasks():
 		return Failed
 	case j.failsOnLoopback && reason == OnlyLoopback && (!isChanging || j.Status.LeftOut > 0):
 		return Failed
@@ -202,5 +208,5 @@ func Stragglers(svc *modelv1.Service, s *controlv1.ServiceStatus) uint64 {
 	case update.InProgress || update.Paused:
 		return s.GetLeftOut()
 	}
-	return s.GetLeftOut() + s.GetReady() - s.GetUpdated()
+	return s.GetLeftOut() + s.GetOutdated()
 }

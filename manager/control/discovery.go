@@ -3,6 +3,8 @@ package control
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -40,7 +42,7 @@ func discoveredService(v *controlv1.ServiceView) *controlv1.ServiceView {
 	return &controlv1.ServiceView{
 		Service: &modelv1.Service{
 			Meta: s.GetMeta(), Id: s.GetId(), Current: s.GetCurrent(), Previous: s.GetPrevious(), Target: s.GetTarget(), Removing: s.GetRemoving(),
-			VirtualAddresses: s.GetVirtualAddresses(), Job: s.GetJob(),
+			VirtualAddresses: s.GetVirtualAddresses(), Job: discoveredJob(s.GetJob()),
 			Spec: &modelv1.ServiceSpec{Name: spec.GetName(), Labels: spec.GetLabels(), Mode: spec.GetMode(), EndpointMode: spec.GetEndpointMode(), Ports: spec.GetPorts()},
 		},
 		Template: clusterspec.DiscoveredTemplate(v.GetTemplate()), PreviousTemplate: clusterspec.DiscoveredTemplate(v.GetPreviousTemplate()),
@@ -49,11 +51,20 @@ func discoveredService(v *controlv1.ServiceView) *controlv1.ServiceView {
 	}
 }
 
+// discoveredJob leaves out the reasons why nodes got no task, because they name the faults of nodes.
+func discoveredJob(job *modelv1.JobStatus) *modelv1.JobStatus {
+	job = proto.CloneOf(job)
+	for _, run := range job.GetRuns() {
+		run.LeftOutReasons = nil
+	}
+	return job
+}
+
 func discoveredStatus(s *controlv1.ServiceStatus) *controlv1.ServiceStatus {
 	return &controlv1.ServiceStatus{
 		State: s.GetState(), Reason: s.GetReason(), Version: s.GetVersion(), Desired: s.GetDesired(), Running: s.GetRunning(), Ready: s.GetReady(),
 		Updated: s.GetUpdated(), Completed: s.GetCompleted(), Active: s.GetActive(), Surplus: s.GetSurplus(), Withdrawn: s.GetWithdrawn(),
-		LeftOut: s.GetLeftOut(), Down: s.GetDown(), ReadySince: s.GetReadySince(),
+		LeftOut: s.GetLeftOut(), Outdated: s.GetOutdated(), Down: s.GetDown(), ReadySince: s.GetReadySince(),
 	}
 }
 

@@ -15,6 +15,7 @@ func (p *planner) selectNodeSlots() {
 		seen[s.node] = true
 		s.wanted = p.wantsSlot(s)
 	}
+	p.keepExcludedSlots()
 	for node := range p.Nodes {
 		if s := (plannedSlot{node: node}); !seen[node] && p.wantsSlot(&s) {
 			p.slots = append(p.slots, plannedSlot{node: node, wanted: true})

@@ -107,6 +107,8 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 		p.giveUpKept(s)
 		return
 	case !old.Runs():
+	case p.awaitsProof(old):
+		return
 	case s.Successor.Available() && (p.counts(s.Successor) || p.minimum() == 0 && !s.isLast):
 		if p.triesSuccessor(s) || !p.confirmStop(s) {
 			return

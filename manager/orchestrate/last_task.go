@@ -68,6 +68,44 @@ func (p *planner) triesSuccessor(s *plannedSlot) bool {
 	return s.overlaps && s.Successor.Revision != s.Incumbent.Revision && p.monitors(s.Successor.RanAt)
 }
 
+// awaitsProof reports whether t stays although other tasks are available, because these have a target revision that has not run for
+// the monitoring time yet.
+func (p *planner) awaitsProof(t *Task) bool {
+	isFormer := func(o *Task) bool { return p.counts(o) && o.Revision != p.svc.GetTarget() }
+	if p.proven || !p.rollout.InProgress || !isFormer(t) || t.Leaves() || !p.keepsLast(t) {
+		return false
+	}
+	hasTarget := false
+	for _, s := range p.wanted {
+		if s.Incumbent != t && isFormer(s.Incumbent) {
+			return false
+		}
+		hasTarget = hasTarget || s.Incumbent != t && p.counts(s.Incumbent)
+	}
+	return hasTarget || slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool { return s.Incumbent != t && p.counts(s.Successor) })
+}
+
+// keepExcludedSlots keeps the serving tasks of a global service on the nodes that only the constraints of its target exclude, while
+// no other task can take over.
+func (p *planner) keepExcludedSlots() {
+	if p.rollout.Policy.GetParallelism() == 0 || p.Service.GetSpec().GetMayStopLastTask() {
+		return
+	}
+	var excluded []*plannedSlot
+	for i := range p.slots {
+		switch s, t := &p.slots[i], p.slots[i].Incumbent; {
+		case !p.counts(t) || t.Leaves():
+		case !s.wanted && t.Revision != p.svc.GetTarget():
+			excluded = append(excluded, s)
+		case s.wanted && (t.Revision != p.svc.GetTarget() || p.proves(t)):
+			return
+		}
+	}
+	for _, s := range excluded {
+		s.wanted = len(excluded) > 1
+	}
+}
+
 // mayLingerAsLast reports whether t, which does not wait for a successor, stays on its node n if it is the last available task. It
 // then waits for another slot until the deadline, and the call sets the wake time.
 func (p *planner) mayLingerAsLast(t *Task, n Node) bool {

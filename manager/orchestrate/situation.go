@@ -70,6 +70,8 @@ type Situation struct {
 	// Clock is the leader's clock, which schedules follow. Log time can be days ahead of it after a wrong clock
 	// was set right. Zero means Now.
 	Clock time.Time
+	// MeantToServe is true if the target revision has a port or a health check.
+	MeantToServe bool
 }
 
 // A Node is the state of one member of the cluster.

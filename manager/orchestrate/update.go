@@ -22,11 +22,11 @@ func (p *planner) monitored(t *Task) bool {
 	return t.Revision == p.svc.GetTarget() && t.Desired < taskstate.Remove && (t.CreatedAt >= start || continued)
 }
 
-// failed reports whether the end of t is a failure. If the restart condition is ANY, a task that completes has failed
-// too. So has a new task during moves, because it replaces one that ran.
+// failed reports whether the end of t is a failure. If the restart condition is ANY or the task is meant to serve, a task
+// that completes has failed too. So has a new task during moves, because it replaces one that ran.
 func (p *planner) failed(t *Task) bool {
 	return t.EndedByItself() && (t.Observed != taskstate.Complete || p.reader.RestartCondition() == modelv1.RestartCondition_RESTART_CONDITION_ANY ||
-		p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
+		p.MeantToServe || p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
 // firstFailure returns the first monitored incumbent among tasks that has failed or fails its check, else the first such successor,
@@ -116,8 +116,11 @@ func (p *planner) updatePace(s *plannedSlot) progress {
 // other slots can then go on.
 func (p *planner) onlyLacksNode(s *plannedSlot) bool {
 	t := s.Incumbent
-	if !t.Live() || t.Placed() || s.Successor.Placed() {
+	if !t.Live() || s.Successor.Placed() {
 		return false
+	}
+	if t.Placed() { // its data can tie it to its node
+		return s.Successor != nil && p.outdated(s) && p.Nodes[t.Node].paused() && p.prospect(t, p.svc.GetTarget()) != HasNode
 	}
 	if p.outdated(s) {
 		return p.prospect(t, p.svc.GetTarget()) != HasNode

@@ -57,7 +57,7 @@ func TestAnUpdateOfFullNodesKeepsEachSlotOnItsNode(t *testing.T) {
 		tc.create(2, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) { t.Reservations = reserving(5).GetReservations() })
 		before := tc.tasks(1, running)
 		tc.edit(1, full(&modelv1.TaskTemplate{}, 10), nil)
-		f.settle(synctest.Wait)
+		tc.settleUpdate(f)
 		after := tc.tasks(1, runsRevision(2))
 		tc.wantTasks(3, "updated", after)
 		for i, task := range after {

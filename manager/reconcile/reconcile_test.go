@@ -375,7 +375,7 @@ func TestGlobalServiceFollowsNodeChanges(t *testing.T) {
 		f.settle(synctest.Wait)
 		tc.wantTasks(2, "running with the returned node", tc.tasks(1, running))
 		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
-		f.settle(synctest.Wait)
+		tc.settleUpdate(f)
 		tc.wantTasks(2, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
 	})
 }

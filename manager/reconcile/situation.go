@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
@@ -71,6 +72,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
+		MeantToServe:       containerspec.IsMeantToServe(sp.service.GetSpec(), sp.template(target.number)),
 		OfTeam:             sp.snap.TeamOfService(sp.id) != nil,
 		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
 		Prospect: func(task id.ID, number uint64) orchestrate.Prospect {

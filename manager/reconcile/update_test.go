@@ -11,6 +11,22 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// passProof lets the monitoring time pass if the update of service 1 has no proof yet, and reports whether it did.
+func (tc *testCluster) passProof() bool {
+	if tc.store.Snapshot().Service(serviceID(1)).GetUpdate().GetProvenAt() != 0 {
+		return false
+	}
+	time.Sleep(5 * time.Second)
+	return true
+}
+
+// settleUpdate settles the update of service 1, including its last task, which waits for the proof.
+func (tc *testCluster) settleUpdate(f *fakeAgents) {
+	f.settle(synctest.Wait)
+	tc.passProof()
+	f.settle(synctest.Wait)
+}
+
 func TestRollingUpdateStopsOneTaskAtATime(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 4, nil)
@@ -20,7 +36,7 @@ func TestRollingUpdateStopsOneTaskAtATime(t *testing.T) {
 		for range 200 {
 			synctest.Wait()
 			fewest = min(fewest, len(tc.tasks(1, running)))
-			if !f.step() {
+			if !f.step() && !tc.passProof() {
 				break
 			}
 		}
@@ -52,7 +68,7 @@ func TestStartFirstKeepsAllReplicasRunning(t *testing.T) {
 			if n := len(tc.tasks(1, running)); n < 3 {
 				t.Fatalf("%d tasks running, want at least 3", n)
 			}
-			if !f.step() {
+			if !f.step() && !tc.passProof() {
 				break
 			}
 		}

@@ -31,7 +31,7 @@ func TestAnUpdatePinsAVolumeWhereItsDataIs(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createUnpinned(f)
 		tc.edit(1, pinnedTemplate(0, "db"), func(s *modelv1.Service) { s.GetSpec().GetReplicated().Replicas = 2 })
-		f.settle(synctest.Wait)
+		tc.settleUpdate(f)
 		got := tc.tasks(1, running)
 		tc.wantTasks(2, "running", got)
 		for _, task := range got {

@@ -300,6 +300,8 @@ type ServiceStatus struct {
 	Down bool `protobuf:"varint,15,opt,name=down,proto3" json:"down,omitempty"`
 	// Log time since which the ready slots have their present tasks without an interruption.
 	ReadySince int64 `protobuf:"varint,16,opt,name=ready_since,json=readySince,proto3" json:"ready_since,omitempty"`
+	// Number of slots that are not left out, and whose task has an earlier revision and has not ended.
+	Outdated uint64 `protobuf:"varint,20,opt,name=outdated,proto3" json:"outdated,omitempty"`
 	// The newest task that has failed. Absent: the task history has none.
 	LastFailure *TaskFailure `protobuf:"bytes,17,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
 	// The failure that has paused the last update or has rolled it back. Absent: there is none, or the task history lacks it.
@@ -449,6 +451,13 @@ func (x *ServiceStatus) GetDown() bool {
 func (x *ServiceStatus) GetReadySince() int64 {
 	if x != nil {
 		return x.ReadySince
+	}
+	return 0
+}
+
+func (x *ServiceStatus) GetOutdated() uint64 {
+	if x != nil {
+		return x.Outdated
 	}
 	return 0
 }
@@ -701,7 +710,8 @@ var File_skep_control_v1_service_status_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\n" +
-	"$skep/control/v1/service_status.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/model.proto\"\xf4\t\n" +
+	"$skep/control/v1/service_status.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/model.proto\"\x90\n" +
+	"\n" +
 	"\rServiceStatus\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.skep.control.v1.ServiceStatus.StateR\x05state\x12=\n" +
 	"\x06reason\x18\x02 \x01(\x0e2%.skep.control.v1.ServiceStatus.ReasonR\x06reason\x12\x14\n" +
@@ -720,7 +730,8 @@ const file_skep_control_v1_service_status_proto_rawDesc = "" +
 	"\x0fleft_out_causes\x18\x0e \x03(\tR\rleftOutCauses\x12\x12\n" +
 	"\x04down\x18\x0f \x01(\bR\x04down\x12\x1f\n" +
 	"\vready_since\x18\x10 \x01(\x03R\n" +
-	"readySince\x12?\n" +
+	"readySince\x12\x1a\n" +
+	"\boutdated\x18\x14 \x01(\x04R\boutdated\x12?\n" +
 	"\flast_failure\x18\x11 \x01(\v2\x1c.skep.control.v1.TaskFailureR\vlastFailure\x12C\n" +
 	"\x0eupdate_failure\x18\x12 \x01(\v2\x1c.skep.control.v1.TaskFailureR\rupdateFailure\x121\n" +
 	"\x05slots\x18\x13 \x03(\v2\x1b.skep.control.v1.SlotStatusR\x05slots\"\xd5\x01\n" +
