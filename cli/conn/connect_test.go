@@ -47,7 +47,7 @@ func TestConnectionErrors(t *testing.T) {
 		{"permission denied", nil, rpc.Errorf(errdefs.ErrPermissionDenied, "user alice was removed"), later, "user alice was removed", ""},
 	} {
 		a := &attempt{host: Host{Address: "m1:2377"}, who: testContext(tt.notAfter), err: tt.cause}
-		c := (&Conn{hosts: []Host{a.host}}).WithRemote(Remote{UserContext: a.who})
+		c := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: a.who})
 		err := a.explain(tt.err)
 		if !callerRejected(err) {
 			err = c.allFailedError([]error{err})
@@ -111,7 +111,7 @@ func TestALoginThatMeetsOtherManagersIsToldToLogInAgain(t *testing.T) {
 	t.Parallel()
 	a := &attempt{host: Host{Address: "m1:2377"}, who: testContext(time.Now().Add(time.Hour)), err: errors.New("node x answers, want y")}
 	a.who.Login = &contextstore.Login{}
-	err := (&Conn{hosts: []Host{a.host}}).WithRemote(Remote{UserContext: a.who}).allFailedError([]error{a.explain(errdefs.ErrUnavailable)})
+	err := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: a.who}).allFailedError([]error{a.explain(errdefs.ErrUnavailable)})
 	if e, ok := errors.AsType[*iostreams.Error](err); !ok || e.Code != iostreams.ExitUnreachable || !strings.Contains(e.Hint, "ctl login") {
 		t.Errorf("got %#v, want the hint to log in", err)
 	}

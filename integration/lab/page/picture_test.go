@@ -25,7 +25,7 @@ func TestPicture(t *testing.T) {
 		tb.run(tb.host, asAnna+"ctl service create -q --update-monitor 1s --label com.docker.stack.namespace=shop --network shop --name "+service+" alpine sleep 1d")
 	}
 	tb.cutSource()
-	tb.await("facts", `(\d+) of (\d+) running None fails`)
+	tb.await("facts", `20 of 21 running 1 lost`)
 	tb.run(tb.host, "curl -s --noproxy '*' "+tb.origin) // without the cookie, so that the command prints a new link
 	_, link := tb.nextLink()
 	picture, err := base64.StdEncoding.DecodeString(tb.run(tb.host, fmt.Sprintf("cd /run && HOME=/run TMPDIR=/run chromium --headless --no-sandbox --disable-gpu "+
