@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/internal/sockets"
 )
 
 // Dial connects to a port on the loopback address of the container.
@@ -43,16 +44,36 @@ func (c *controller) DialAddress(ctx context.Context, port uint16) (net.Conn, er
 // dialInside calls dial on a thread in the container's network namespace. The socket belongs to that namespace, so it
 // reaches only what the container can.
 func (c *controller) dialInside(ctx context.Context, dial func() (net.Conn, error)) (conn net.Conn, err error) {
-	ns, err := c.openNetwork(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer ns.Close()
-	err = netns.Do(fmt.Sprintf("/proc/self/fd/%d", ns.Fd()), func() (err error) {
+	err = c.inNetwork(ctx, func() (err error) {
 		conn, err = dial()
 		return err
 	})
 	return conn, err
+}
+
+// Listeners reads the kernel's tables of TCP sockets in the container's network namespace.
+func (c *controller) Listeners(ctx context.Context) (addresses []netip.AddrPort, err error) {
+	if len(c.spec.Template.GetNetworks()) == 0 { // the tables are those of the host
+		return nil, exec.ErrNoAddress
+	}
+	err = c.inNetwork(ctx, func() error {
+		listening, err := sockets.Listening("tcp")
+		for _, s := range listening {
+			addresses = append(addresses, s.Local)
+		}
+		return err
+	})
+	return addresses, err
+}
+
+// inNetwork calls f on a thread in the container's network namespace.
+func (c *controller) inNetwork(ctx context.Context, f func() error) error {
+	ns, err := c.openNetwork(ctx)
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	return netns.Do(fmt.Sprintf("/proc/self/fd/%d", ns.Fd()), f)
 }
 
 // openNetwork opens the network namespace of the container's first process. Other members of its cgroup, such as the

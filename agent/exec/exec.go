@@ -18,6 +18,7 @@ package exec
 import (
 	"context"
 	"net"
+	"net/netip"
 	"syscall"
 	"time"
 
@@ -86,6 +87,10 @@ type Controller interface {
 	// DialAddress is Dial for the container's own address: the one to which published ports lead, in IPv4 or else in IPv6.
 	// It returns [ErrNoAddress] if there is none.
 	DialAddress(ctx context.Context, port uint16) (net.Conn, error)
+	// Listeners returns the addresses of the TCP sockets that listen in the container's network namespace, including that of the
+	// node's name server. It opens no connection. It returns [ErrNoAddress] if the container uses the network of its host, and
+	// [ErrGone] if the container does not run.
+	Listeners(ctx context.Context) ([]netip.AddrPort, error)
 	// Signal sends a signal to the container's process. It returns [ErrGone] if the container does not run.
 	Signal(ctx context.Context, sig syscall.Signal) error
 	// Health returns the health check of the container and the state that SaveHealth stored last.

@@ -14,6 +14,7 @@
 // A command runs through the container's [exec.CheckHelper] if there is one. A fault of the helper is never a result of the check.
 //
 // A probe asks loopback, or the container's address if loopback refuses. The state records whether the port is open at the address.
+// For a container without a probe, [WatchListeners] learns the same about its published ports from the listening sockets.
 //
 // Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
 package health

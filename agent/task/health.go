@@ -3,6 +3,8 @@ package task
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -19,36 +21,44 @@ func (r *Runner) awaitHealthy(ctx context.Context) Outcome {
 	if err != nil || found.Check == nil {
 		return Outcome{Err: err}
 	}
-	return r.await(ctx, health.AwaitHealthy)
+	return r.await(ctx, health.AwaitHealthy, nil)
 }
 
-// await waits until the container has ended or check has a result.
-func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Controller, health.Config) error) Outcome {
+// await waits until the container has ended or check has a result. Meanwhile it runs watch, which may be nil.
+func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Controller, health.Config) error, watch func(context.Context)) Outcome {
 	cfg := health.Config{MustBeReachable: r.mustBeReachable, Log: r.log}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	cfg.OnAnswer = func(a modelv1.ProbeAnswer) { r.recordAnswer(ctx, a) }
 	cfg.OnReadiness = func(withdrawn string) { r.recordReadiness(ctx, withdrawn) }
 	var result error
-	var panicked any
-	checked := make(chan struct{})
-	go func() {
-		defer close(checked)
-		defer func() {
-			if panicked = recover(); panicked != nil {
-				stop()
-			}
-		}()
+	var all sync.WaitGroup
+	panics := make(chan any, 2) // one for each goroutine
+	start := func(f func()) {
+		all.Go(func() {
+			defer func() {
+				if p := recover(); p != nil {
+					panics <- p
+					stop()
+				}
+			}()
+			f()
+		})
+	}
+	start(func() {
 		if result = check(ctx, r.ctrl, cfg); result == nil || isUnhealthy(result) {
 			stop()
 		}
-	}()
+	})
+	if watch != nil {
+		start(func() { watch(ctx) })
+	}
 	exit, err := r.ctrl.Wait(ctx)
 	stop()
-	<-checked
+	all.Wait()
 	switch {
-	case panicked != nil:
-		panic(panicked) // only this task fails
+	case len(panics) > 0:
+		panic(<-panics) // only this task fails
 	case err == nil:
 		return Outcome{Exit: &exit}
 	case result == nil:
@@ -59,8 +69,39 @@ func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Con
 	return Outcome{Err: err}
 }
 
-// recordAnswer records where the container has answered its probe. The next state carries the answer. If the answer is
-// new and no next state is due, recordAnswer reports the current state again.
+// WatchPorts sets the TCP ports of the container for which the runner reports whether they listen only on loopback. The caller
+// sets none for a task with a probe, because the probe gives the answer of that task.
+func (r *Runner) WatchPorts(ports []uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.Equal(ports, r.ports) {
+		return
+	}
+	r.ports = ports
+	select {
+	case r.portsChanged <- struct{}{}:
+	default:
+	}
+}
+
+// watchListeners records where the running container listens on the ports of WatchPorts.
+func (r *Runner) watchListeners(ctx context.Context) {
+	r.mu.Lock()
+	known := r.answer
+	r.mu.Unlock()
+	health.WatchListeners(ctx, r.ctrl, health.Watch{
+		Known: known, Changed: r.portsChanged, Log: r.log,
+		OnAnswer: func(a modelv1.ProbeAnswer) { r.recordAnswer(ctx, a) },
+		Ports: func() []uint32 {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return r.ports
+		},
+	})
+}
+
+// recordAnswer records where the container listens, or has answered its probe. The next state carries the answer.
+// If the answer is new and no next state is due, recordAnswer reports the current state again.
 func (r *Runner) recordAnswer(ctx context.Context, a modelv1.ProbeAnswer) {
 	r.mu.Lock()
 	r.answer = max(r.answer, a)

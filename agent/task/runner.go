@@ -50,6 +50,7 @@ type Runner struct {
 	log    *slog.Logger
 
 	mustBeReachable bool
+	portsChanged    chan struct{} // has room for one signal
 
 	mu      sync.Mutex // guards the fields below; held for memory only
 	desired State
@@ -65,6 +66,7 @@ type Runner struct {
 	started bool // Start has succeeded
 	status  *modelv1.TaskStatus
 	answer  modelv1.ProbeAnswer // can be newer than that in status
+	ports   []uint32            // see WatchPorts
 	// readiness is the last result that this runner has seen, or nil. It can be newer than that in status.
 	readiness *modelv1.Readiness
 	action    Action             // the current action
@@ -79,7 +81,7 @@ func NewRunner(c Config) *Runner {
 		status = &modelv1.TaskStatus{State: taskstate.Assigned}
 	}
 	return &Runner{
-		name: c.Name, ctrl: c.Controller, report: c.Report, log: c.Log,
+		name: c.Name, ctrl: c.Controller, report: c.Report, log: c.Log, portsChanged: make(chan struct{}, 1),
 		mustBeReachable: c.MustBeReachable, desired: c.Desired, status: status, answer: status.GetProbeAnswer(),
 	}
 }
@@ -344,7 +346,7 @@ func (r *Runner) execute(ctx context.Context, action Action) Outcome {
 		r.mu.Unlock()
 		return r.awaitHealthy(ctx)
 	case Wait:
-		return r.await(ctx, health.AwaitUnhealthy)
+		return r.await(ctx, health.AwaitUnhealthy, r.watchListeners)
 	case Stop:
 		if err := r.ctrl.Shutdown(ctx); err != nil && !errors.Is(err, exec.ErrGone) {
 			return Outcome{Err: err}

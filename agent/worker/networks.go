@@ -8,9 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	journalv1 "github.com/skep-project/skep/proto/skep/journal/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // networksDelay is the time between a change of the network state and the write to the journal.
@@ -32,7 +34,7 @@ type nodeNetworks struct {
 func (w *Worker) applyNetworks(n nodeNetworks) {
 	w.mu.Lock()
 	old := w.networks.state
-	w.networks = n
+	w.setNetworks(n)
 	w.mu.Unlock()
 	if w.cfg.OnNetworks != nil {
 		w.cfg.OnNetworks(n.state, n.index)
@@ -41,6 +43,26 @@ func (w *Worker) applyNetworks(n nodeNetworks) {
 		w.SaveNetworks()
 	}
 	notify(w.networksChanged)
+}
+
+// setNetworks sets the network state, and passes its published ports to the runners. The caller holds w.mu.
+func (w *Worker) setNetworks(n nodeNetworks) {
+	w.networks, w.published = n, make(map[id.ID][]*modelv1.PublishedPort)
+	for _, svc := range n.state.GetServices() {
+		if service, err := id.FromBytes(svc.GetId()); err == nil && len(svc.GetPorts())+len(svc.GetLimitedPorts()) > 0 {
+			w.published[service] = slices.Concat(svc.GetPorts(), svc.GetLimitedPorts())
+		}
+	}
+	for _, r := range w.runners {
+		w.watchPorts(r)
+	}
+}
+
+// watchPorts tells the runner of a task without a probe which of its ports are published. The caller holds w.mu.
+func (w *Worker) watchPorts(r *running) {
+	if !containerspec.HasProbe(r.spec.Template) {
+		r.runner.WatchPorts(containerspec.WatchedPorts(w.published[r.spec.Service], r.spec.Template))
+	}
 }
 
 // SaveNetworks ends the delay before the network state is written to the journal. It does not wait for the write.
@@ -60,7 +82,7 @@ func (w *Worker) restoreNetworks(copied *journalv1.Networks) error {
 	}
 	if copied.GetState() != nil && history == w.history {
 		w.index = max(w.index, copied.GetIndex())
-		w.networks = nodeNetworks{state: copied.GetState(), history: history, index: copied.GetIndex()}
+		w.setNetworks(nodeNetworks{state: copied.GetState(), history: history, index: copied.GetIndex()})
 		w.journaled = w.networks.state
 	}
 	return nil

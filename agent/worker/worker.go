@@ -111,6 +111,7 @@ type Worker struct {
 	reserved  uint64      // session counters up to this one need no journal write
 	managers  *cav1.ManagerList
 	networks  nodeNetworks
+	published map[id.ID][]*modelv1.PublishedPort // the ports of the routing mesh in networks, by service
 	files     files
 	templates map[templateKey]*dispatchv1.Template
 	tasks     map[id.ID]*assigned
@@ -346,6 +347,7 @@ func (w *Worker) start(ctx context.Context, all *sync.WaitGroup, t id.ID, a *ass
 	})}
 	r.forceStop = sync.OnceFunc(func() { all.Go(func() { w.forceStop(ctx, t, controller) }) })
 	r.runner.Hold(hold)
+	w.watchPorts(r)
 	w.runners[t] = r
 	all.Go(func() {
 		defer close(r.done)

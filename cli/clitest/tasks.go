@@ -43,7 +43,8 @@ func isReady(snap *store.Snapshot, node id.ID) bool {
 //	missing    its image does not exist
 //	rejected   the runtime cannot start it
 //	hang       it never becomes healthy
-//	loopback   it answers its probe only on loopback
+//	loopback   it listens only on loopback
+//	init       it listens only on loopback for 20 seconds, and then on all addresses
 //	sick       it fails its health check after a second, and keeps running
 //	complete   it exits with 0 after a second
 //	crash      it exits with 1 after a second
@@ -70,11 +71,13 @@ func (s *Swarm) nextStatus(snap *store.Snapshot, t *store.Task) *modelv1.TaskSta
 	case t.Observed == taskstate.Ready:
 		return &modelv1.TaskStatus{State: taskstate.Starting}
 	case does("hang"):
-	case t.Observed == taskstate.Starting && does("loopback"):
+	case t.Observed == taskstate.Starting && (does("loopback") || does("init")):
 		return &modelv1.TaskStatus{State: taskstate.Running, ProbeAnswer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}
 	case t.Observed == taskstate.Starting:
 		return &modelv1.TaskStatus{State: taskstate.Running}
 	case snap.Now().UnixNano()-t.RanAt < int64(10*s.stepTime):
+	case does("init") && t.ProbeAnswer() == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK && snap.Now().UnixNano()-t.RanAt >= int64(20*time.Second):
+		return &modelv1.TaskStatus{State: taskstate.Running, ProbeAnswer: modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS}
 	case does("sick") && t.Readiness() == nil:
 		return &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true, Reason: "unhealthy: lags"}}
 	case does("complete"):

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -160,8 +161,7 @@ func (r *Report) compareTasks() {
 		}
 	case s.GetReason() == servicestatus.OnlyLoopback:
 		if r.Converged && s.GetState() == servicestatus.Failed {
-			r.Fault = iostreams.WithHint(errors.New(s.GetCause()),
-				"let the program listen on all addresses; if clients do not need the port: ctl service update --health-allow-loopback "+r.name())
+			r.Fault = iostreams.WithHint(errors.New(s.GetCause()), r.loopbackHint())
 		}
 	case s.GetReason() == servicestatus.ProgramEnded:
 		r.Fault = iostreams.WithHint(errors.New(s.GetCause()), "ctl service logs --tail 20 "+r.name())
@@ -171,6 +171,13 @@ func (r *Report) compareTasks() {
 	if r.goal.Update {
 		r.compareUpdate()
 	}
+}
+
+// loopbackHint returns the ways out for a service whose published port answers only on loopback.
+func (r *Report) loopbackHint() string {
+	template := r.state.GetService().GetTemplate()
+	flags := containerspec.AllowLoopbackFlags(template, containerspec.WatchedPorts(r.service.GetSpec().GetPorts(), template))
+	return "let the program listen on all addresses; if clients do not need the port, stop publishing it, or run: ctl service update " + flags + " " + r.name()
 }
 
 // compareUpdate adds the state of the update.

@@ -73,6 +73,8 @@ var (
 	pause    = do("node update --availability pause dev02")
 	drain    = do("node update --availability drain dev02")
 	powerOff = func(s *clitest.Swarm) { s.PowerOff(2) }
+	// onLoopback creates the service with a port that clients cannot reach.
+	onLoopback = func(s *clitest.Swarm) { s.Want(create("--publish 8080:80", "loopback"), 1, "only on loopback") }
 )
 
 var situations = []situation{
@@ -105,6 +107,18 @@ var situations = []situation{
 	{name: "loopback is allowed", flags: probe + " --health-allow-loopback", keys: `ports: ["8080:80"], x-skep: {health-tcp: 80, health-allow-loopback: true}`,
 		program: "loopback", says: "answers only on loopback", state: servicestatus.Degraded, replicas: "1/1", headline: "s_app answers only on loopback."},
 	{name: "a port on loopback is not published", flags: "--health-tcp 80", keys: "x-skep: {health-tcp: 80}", program: "loopback",
+		state: servicestatus.Converged, replicas: "1/1", headline: allRun},
+	{name: "a port without a probe is on loopback", flags: "--publish 8080:80", keys: `ports: ["8080:80"]`, program: "loopback", code: 1,
+		says: "port 80 is published, but answers only on loopback", state: servicestatus.Failed, replicas: "1/1", headline: "s_app answers only on loopback."},
+	{name: "one of two host ports is on loopback", command: create("--publish published=81,target=81,mode=host --publish published=80,target=80,mode=host", "loopback"),
+		code: 1, says: "one of the published ports 80, 81 answers only on loopback", state: servicestatus.Failed, replicas: "1/1", headline: "s_app answers only on loopback."},
+	{name: "a program initializes on loopback", flags: "--publish 8080:80", keys: `ports: ["8080:80"]`, program: "init",
+		state: servicestatus.Converged, replicas: "1/1", headline: allRun},
+	{name: "an update without a probe ends on loopback", before: with("--replicas 2 --publish 8080:80"), command: update + "--args loopback s_app", code: 1,
+		says: "ctl service update --health-tcp 80 --health-allow-loopback s_app", state: servicestatus.Failed, replicas: "2/2", headline: "s_app answers only on loopback."},
+	{name: "a new probe allows loopback", before: onLoopback, command: update + "--health-tcp 80 --health-allow-loopback s_app",
+		says: "answers only on loopback", state: servicestatus.Degraded, replicas: "1/1", headline: "s_app answers only on loopback."},
+	{name: "a port on loopback is not published any more", before: onLoopback, command: update + "--publish-rm 80 s_app",
 		state: servicestatus.Converged, replicas: "1/1", headline: allRun},
 	{name: "a replica is withdrawn", flags: "--health-tcp 80 --health-action withdraw", keys: "x-skep: {health-tcp: 80, health-action: withdraw}", program: "sick",
 		code: 1, timesOut: true, says: "withdrawn: unhealthy: lags", state: servicestatus.Down, replicas: "0/1", missing: 1, down: true, headline: "s_app fails its health check"},

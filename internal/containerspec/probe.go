@@ -53,20 +53,59 @@ func CheckProbe(p *modelv1.HealthProbe) error {
 	return nil
 }
 
-// PublishedProbePort returns the port that the probe of template checks if the service publishes that port, and otherwise 0.
-func PublishedProbePort(spec *modelv1.ServiceSpec, template *modelv1.TaskTemplate) uint32 {
-	port := template.GetContainer().GetHealth().GetProbe().GetPort()
-	for _, p := range slices.Concat(spec.GetPorts(), template.GetHostPorts()) {
-		if p.GetTarget() == port && p.GetProtocol() != modelv1.PortProtocol_PORT_PROTOCOL_UDP {
-			return port
-		}
-	}
-	return 0
+// HasProbe reports whether the health check of template is an HTTP or TCP probe.
+func HasProbe(template *modelv1.TaskTemplate) bool {
+	return template.GetContainer().GetHealth().GetProbe() != nil
 }
 
-// DescribeOnlyLoopback returns the sentence for a published port that answers only on loopback.
-func DescribeOnlyLoopback(port uint32) string {
-	return fmt.Sprintf("port %d is published, but answers only on loopback, so clients cannot reach it", port)
+// WatchedPorts returns the published TCP ports of a container that the ProbeAnswer of its task is about, in ascending order. With
+// a probe that is at most the probed port, and otherwise all of them. mesh has the ports of the service's spec. There are none
+// for a nil template.
+func WatchedPorts(mesh []*modelv1.PublishedPort, template *modelv1.TaskTemplate) []uint32 {
+	if template == nil {
+		return nil
+	}
+	var ports []uint32
+	probe := template.GetContainer().GetHealth().GetProbe()
+	for _, p := range slices.Concat(mesh, template.GetHostPorts()) {
+		if p.GetProtocol() != modelv1.PortProtocol_PORT_PROTOCOL_UDP && (probe == nil || p.GetTarget() == probe.GetPort()) {
+			ports = append(ports, p.GetTarget())
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// maxNamedPorts limits the ports in a sentence. The sentence names none if there are more.
+const maxNamedPorts = 5
+
+// DescribeOnlyLoopback returns the sentence for a task that answers only on loopback. ports are its [WatchedPorts]. The task does
+// not report which of them has the fault.
+func DescribeOnlyLoopback(ports []uint32) string {
+	const fault = "answers only on loopback, so clients cannot reach it"
+	switch {
+	case len(ports) == 1:
+		return fmt.Sprintf("port %d is published, but %s", ports[0], fault)
+	case len(ports) > maxNamedPorts:
+		return "a published port " + fault
+	}
+	names := make([]string, len(ports))
+	for i, port := range ports {
+		names[i] = strconv.FormatUint(uint64(port), 10)
+	}
+	return fmt.Sprintf("one of the published ports %s %s", strings.Join(names, ", "), fault)
+}
+
+// AllowLoopbackFlags returns the flags of an update after which a port on loopback does not fail a service with this template.
+// ports are its [WatchedPorts].
+func AllowLoopbackFlags(template *modelv1.TaskTemplate, ports []uint32) string {
+	switch {
+	case HasProbe(template):
+		return "--health-allow-loopback"
+	case len(ports) == 1:
+		return fmt.Sprintf("--health-tcp %d --health-allow-loopback", ports[0])
+	}
+	return "--health-tcp PORT --health-allow-loopback"
 }
 
 // DescribeCheck returns the command of a health check, or its probe as in "HTTP 8080/healthz" and "TCP 5432".

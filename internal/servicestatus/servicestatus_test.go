@@ -103,3 +103,24 @@ func TestAShortenedStatusKeepsTheWorstSlotsInTheirOrder(t *testing.T) {
 		t.Errorf("got the slots %q and %d running, want 2 and 4, and the count of all", names, status.GetRunning())
 	}
 }
+
+func TestAPortOnLoopbackFailsAServiceWithoutAProbeOnlyAfterItsGracePeriods(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		ranFor, unchangedFor time.Duration
+		state                controlv1.ServiceStatus_State
+		ready                uint64
+	}{
+		"a new task":        {29 * time.Second, time.Minute, servicestatus.Degraded, 0},
+		"a changed service": {time.Minute, time.Second, servicestatus.Degraded, 0},
+		"neither":           {30 * time.Second, 3 * time.Second, servicestatus.Failed, 1},
+	} {
+		v, running := service(1), task(10, 1, taskstate.Running)
+		v.Template, v.Service.Spec.Ports = &modelv1.TaskTemplate{}, []*modelv1.PublishedPort{{Published: 8080, Target: 80}}
+		v.Service.Meta = &modelv1.Meta{UpdatedAt: now - int64(tt.unchangedFor)}
+		running.Task.RanAt, running.Task.Status.ProbeAnswer = now-int64(tt.ranFor), modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK
+		if got := statusOf(v, nil, running); got.GetState() != tt.state || got.GetReady() != tt.ready || got.GetReason() != servicestatus.OnlyLoopback {
+			t.Errorf("%s: got %v, want %v with %d ready, because of loopback", name, got, tt.state, tt.ready)
+		}
+	}
+}

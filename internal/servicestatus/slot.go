@@ -20,6 +20,14 @@ import (
 // their manager fails.
 const Patience = 4 * time.Second
 
+// A running task without a probe that listens only on loopback is not ready during these times. After them, its service has failed.
+const (
+	// loopbackGrace counts from the start of the task. Some images listen on loopback while they initialize.
+	loopbackGrace = 30 * time.Second
+	// portChangeGrace counts from the last change of the service. If that has removed the port, the agent must first report again.
+	portChangeGrace = 3 * time.Second
+)
+
 // A slotState is the judgment of one slot.
 type slotState struct {
 	// tasks are all tasks of the slot, oldest first. task has the slot, and successor is to take over or has just failed to.
@@ -33,6 +41,8 @@ type slotState struct {
 	cause   string
 	// running is true if the task gets connections, and serves if it is also not just between two crashes.
 	running, serves, withdrawn, outdated bool
+	// awaitsPort is true if a published port is only on loopback, and the program still has time to open the port.
+	awaitsPort bool
 	// leftOut says why the slot gets no task of the target revision, or is empty.
 	leftOut string
 	// isExcused is true if the node is out of service, and isGuest if it should have no task.
@@ -41,7 +51,7 @@ type slotState struct {
 
 func (s *slotState) isReady() bool {
 	isConfirmed := s.node.Status.GetLostSince() == 0 && s.culprit != s.task
-	return s.leftOut == "" && (s.phase == SlotCompleted || s.serves && isConfirmed)
+	return s.leftOut == "" && (s.phase == SlotCompleted || s.serves && isConfirmed && !s.awaitsPort)
 }
 
 func (s *slotState) name() string { return slotName(s.task, s.nodeID, s.node) }
@@ -204,32 +214,34 @@ func (j *judge) readMember(s *slotState, m Member) {
 	}
 }
 
-// readProbe notes a task that answers only on loopback.
-func (j *judge) readProbe(s *slotState) {
-	if !holds(s.task) || s.phase == SlotLost || s.task.Observed < taskstate.Starting {
+// readLoopback notes a task that answers only on loopback.
+func (j *judge) readLoopback(s *slotState) {
+	t := s.task
+	if !holds(t) || !t.OnLoopback || s.phase == SlotLost || t.Observed < taskstate.Starting {
 		return
 	}
-	isOnLoopback := func() bool {
-		return j.Facts.Task(s.task.ID).GetTask().GetStatus().GetProbeAnswer() == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK
-	}
-	if s.task.Observed == taskstate.Starting { // the answer keeps it from becoming healthy, because the port was reachable before its update
-		if isOnLoopback() {
-			j.blame(OnlyLoopback, func() string { return "task " + j.taskName(s.name()) + ": its port answers only on loopback" })
-		}
+	if t.Observed == taskstate.Starting { // the answer keeps it from becoming healthy, because the port was reachable before its update
+		j.blame(OnlyLoopback, func() string { return "task " + j.taskName(s.name()) + ": its port answers only on loopback" })
 		return
 	}
-	template := j.Facts.Template(j.Service, s.task.Revision)
-	probe := template.GetContainer().GetHealth().GetProbe()
-	if probe == nil {
+	template := j.Facts.Template(j.Service, t.Revision)
+	ports := containerspec.WatchedPorts(j.spec.GetPorts(), template)
+	if len(ports) == 0 {
 		return
 	}
-	port := containerspec.PublishedProbePort(j.spec, template)
-	if port == 0 || !isOnLoopback() {
-		return
-	}
+	cause := func() string { return containerspec.DescribeOnlyLoopback(ports) }
 	j.OnLoopback++
-	j.failsOnLoopback = j.failsOnLoopback || !s.outdated && !probe.GetAllowLoopback()
-	j.blame(OnlyLoopback, func() string { return containerspec.DescribeOnlyLoopback(port) })
+	j.blame(OnlyLoopback, cause)
+	graceEnd := max(t.RanAt+int64(loopbackGrace), j.Service.GetMeta().GetUpdatedAt()+int64(portChangeGrace))
+	switch {
+	case s.outdated, template.GetContainer().GetHealth().GetProbe().GetAllowLoopback():
+	case !containerspec.HasProbe(template) && j.Now < graceEnd:
+		if s.awaitsPort = true; s.phase == SlotRunning {
+			s.phase, s.cause = SlotStarting, cause()
+		}
+	default:
+		j.failsOnLoopback = true
+	}
 }
 
 // maxLeftOutCauses limits the causes in a status.
@@ -263,6 +275,7 @@ func (j *judge) add(s *slotState) {
 
 // count adds a slot that should have a task to the counts and the reason. It returns the task for the failure of the slot, or nil.
 func (j *judge) count(s *slotState) (failed *slot.Task) {
+	j.readLoopback(s)
 	isLeftOut, isUpdated := s.leftOut != "", s.isReady() && !s.outdated
 	j.Ready += oneIf(s.isReady())
 	j.Updated += oneIf(isUpdated)
@@ -277,7 +290,6 @@ func (j *judge) count(s *slotState) (failed *slot.Task) {
 	if isLeftOut && len(j.LeftOutCauses) < maxLeftOutCauses {
 		j.LeftOutCauses = append(j.LeftOutCauses, s.leftOut)
 	}
-	j.readProbe(s)
 	if failed = s.culprit; failed == nil && (!isUpdated || j.isJob && s.phase != SlotCompleted) {
 		failed = j.newestFailure(s.tasks, func(t *slot.Task) bool { return t.Revision == j.target })
 	}

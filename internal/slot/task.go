@@ -27,6 +27,8 @@ type Task struct {
 	Memory *modelv1.SlotMemory
 	// Readiness is the last one that the task has reported, also after its end. It can be nil.
 	Readiness *modelv1.Readiness
+	// OnLoopback is true if the task has reported that its probed port, or without a probe a published one, answers only on loopback.
+	OnLoopback bool
 	// Reason is that of the last change of Desired that had one, or why the task waits for a node.
 	Reason string
 	// Role is UNSPECIFIED for a task from below feature level 4. Read then infers role and memory.

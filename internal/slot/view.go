@@ -81,6 +81,6 @@ func FromWatch(view *controlv1.TaskView) Task {
 		Desired: t.GetDesired(), Observed: t.GetStatus().GetState(), Role: t.GetRole(), Memory: t.GetMemory(),
 		CreatedAt: t.GetCreatedAt(), DesiredAt: t.GetDesiredAt(), ObservedAt: t.GetStatus().GetAt(), RanAt: t.GetRanAt(),
 		HostLost: t.GetHostLost(), Interrupted: t.GetInterrupted(), Reason: t.GetReason(), RegistryUnreachable: t.GetStatus().GetRegistryUnreachable(),
-		Readiness: t.GetStatus().GetReadiness(),
+		Readiness: t.GetStatus().GetReadiness(), OnLoopback: t.GetStatus().GetProbeAnswer() == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK,
 	}
 }

@@ -71,7 +71,7 @@ func (t *Task) ErrorText() string {
 	return t.Detail.GetError()
 }
 
-// ProbeAnswer returns where the container of t has answered its probe. It stays known after the end of t.
+// ProbeAnswer returns where the container of t has answered its probe, or listens if it has none. It stays known after the end of t.
 func (t *Task) ProbeAnswer() modelv1.ProbeAnswer { return t.Detail.GetProbeAnswer() }
 
 // Readiness returns the last readiness that t has reported, or nil. It stays known after the end of t.
@@ -105,7 +105,7 @@ func (t *Task) InSlot() slot.Task {
 		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
 		HostLost: t.HostLost, Interrupted: t.Interrupted, Reason: t.Reason, RegistryUnreachable: t.Detail.GetRegistryUnreachable(),
-		Readiness: t.Readiness(),
+		Readiness: t.Readiness(), OnLoopback: t.ProbeAnswer() == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK,
 	}
 }
 

@@ -54,6 +54,7 @@ func Conform(t *testing.T, b ConformanceConfig) {
 		{"an interrupted creation is listed until it is removed", interruptedPrepare},
 		{"a container has its network namespace from its creation to its end", connects},
 		{"a container gets no new connections before it is stopped", drains},
+		{"only a running container with its own network has listeners", listsListeners},
 		{"a task that cannot be connected is rejected", rejectsNetwork},
 		{"a container is listed until its network namespace is removed", disconnects},
 		{"a running container is removed with force", removesRunning},

@@ -127,6 +127,20 @@ func connects(t *testing.T, r *conformanceRun) {
 	}
 }
 
+func listsListeners(t *testing.T, r *conformanceRun) {
+	_, own := r.started(t, networked(r.Forever))
+	_, err := own.Listeners(r.ctx)
+	must(t, "list the listeners", err)
+	must(t, "shut down", own.Shutdown(r.ctx))
+	if _, err := own.Listeners(r.ctx); !errors.Is(err, exec.ErrGone) {
+		t.Errorf("listeners of an ended container: %v, want %v", err, exec.ErrGone)
+	}
+	_, shared := r.started(t, r.Forever)
+	if _, err := shared.Listeners(r.ctx); !errors.Is(err, exec.ErrNoAddress) {
+		t.Errorf("listeners in the host's network: %v, want %v", err, exec.ErrNoAddress)
+	}
+}
+
 // drains checks that a container runs until its network is drained, and then stops even if that
 // failed.
 func drains(t *testing.T, r *conformanceRun) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"syscall"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -21,18 +22,41 @@ type dialFunc = func(port uint16) (net.Conn, error)
 
 // dial connects with the function that choose takes from the container's script.
 func (c *controller) dial(port uint16, choose func(Script) dialFunc) (net.Conn, error) {
-	found, _, script, err := c.find()
-	if err != nil {
-		return nil, err
-	}
-	c.host.mu.Lock()
-	running := found != nil && found.running
-	c.host.mu.Unlock()
+	script, err := c.runningScript()
 	switch {
-	case !running:
-		return nil, exec.ErrGone
+	case err != nil:
+		return nil, err
 	case choose(script) == nil:
 		return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, syscall.ECONNREFUSED)
 	}
 	return choose(script)(port)
+}
+
+func (c *controller) Listeners(context.Context) ([]netip.AddrPort, error) {
+	if len(c.spec.Template.GetNetworks()) == 0 {
+		return nil, exec.ErrNoAddress
+	}
+	script, err := c.runningScript()
+	if err != nil {
+		return nil, err
+	}
+	addresses := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.11:53")} // the name server of the node
+	if script.Listeners != nil {
+		addresses = append(addresses, script.Listeners()...)
+	}
+	return addresses, nil
+}
+
+// runningScript returns the script of the container, or [exec.ErrGone] if the container does not run.
+func (c *controller) runningScript() (Script, error) {
+	found, _, script, err := c.find()
+	if err != nil {
+		return Script{}, err
+	}
+	c.host.mu.Lock()
+	defer c.host.mu.Unlock()
+	if found == nil || !found.running {
+		return Script{}, exec.ErrGone
+	}
+	return script, nil
 }

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,6 +57,8 @@ type Script struct {
 	Dial func(port uint16) (net.Conn, error)
 	// DialAddress is Dial for the address of the container.
 	DialAddress func(port uint16) (net.Conn, error)
+	// Listeners returns the addresses at which the program listens now. Nil: at none.
+	Listeners func() []netip.AddrPort
 }
 
 // A Host is a machine with containers. Its methods are safe for concurrent use.

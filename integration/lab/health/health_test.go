@@ -49,6 +49,7 @@ func TestHealthChecks(t *testing.T) {
 		{"an unhealthy task is replaced", replace},
 		{"an update stops if its new task never becomes healthy", update},
 		{"an update fails if clients cannot reach the port any more", loopback},
+		{"a published port on loopback is found without a probe", loopbackWithoutProbe},
 	} {
 		if !t.Run(tt.name, func(t *testing.T) { tt.run(&swarm{&fixture.Stage{T: t, Ctx: s.Ctx, Lab: s.Lab, Hosts: s.Hosts}}) }) {
 			break // the next test needs the state that this one leaves
@@ -136,4 +137,21 @@ func loopback(s *swarm) {
 	s.Must("m1", answer, "loopback")
 	s.Must("m1", "ctl explain app", "app.1: port 80 is published, but answers only on loopback")
 	s.Must("m1", "ctl explain", "app answers only on loopback.")
+}
+
+// loopbackWithoutProbe uses the service local, and the service plain with one server on all addresses and one on loopback. The name
+// server of the node listens on port 53 of each container.
+func loopbackWithoutProbe(s *swarm) {
+	// The whole wait for this service is longer than a command of the lab may take.
+	s.Must("m1", "ctl service rm app && ctl service create -d --no-resolve-image --name local --publish 8083:80 --constraint node.hostname==w1 "+
+		"--stop-grace-period 1s alpine httpd -f -p 127.0.0.1:80")
+	s.Must("m1", `ctl service create -q --no-resolve-image --name plain --publish 8082:80 --publish 8053:53 --constraint node.hostname==w1 `+
+		`--stop-grace-period 1s alpine sh -c 'httpd -p 127.0.0.1:81 && exec httpd -f -p 80'`)
+	s.Must("m1", "ctl explain plain", "no fault found")
+	s.MustExit("m1", "ctl service scale local=1", 1, "port 80 is published, but answers only on loopback", "--health-tcp 80 --health-allow-loopback local")
+	s.Must("m1", "ctl explain local", "local.1: port 80 is published, but answers only on loopback")
+
+	s.MustExit("m1", "ctl service update --publish-add 8084:81 plain", 1, "one of the published ports 53, 80, 81 answers only on loopback")
+	s.Must("m1", "ctl service update --publish-rm 81 plain")
+	s.Must("m1", "ctl explain plain", "no fault found")
 }

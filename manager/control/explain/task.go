@@ -146,7 +146,7 @@ func (e *explainer) reason(t *store.Task) reason {
 	return reason{}
 }
 
-// onlyLoopback explains a task whose probe was answered only on loopback, if that keeps the task from running or the
+// onlyLoopback explains a task that answers only on loopback, if that keeps the task from running or the
 // port is published. Otherwise the text is empty, because the port may be meant only for the probe.
 func (e *explainer) onlyLoopback(t *store.Task) reason {
 	if t.ProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
@@ -161,8 +161,8 @@ func (e *explainer) onlyLoopback(t *store.Task) reason {
 		r.evidence = append(r.evidence, "if clients do not need the port: ctl service update --health-allow-loopback "+service)
 		return r
 	}
-	if port := containerspec.PublishedProbePort(e.snap.Service(t.Service).GetSpec(), template); port != 0 {
-		r.text = containerspec.DescribeOnlyLoopback(port)
+	if ports := containerspec.WatchedPorts(e.snap.Service(t.Service).GetSpec().GetPorts(), template); len(ports) > 0 {
+		r.text = containerspec.DescribeOnlyLoopback(ports)
 		return r
 	}
 	return reason{}

@@ -119,7 +119,7 @@ const (
 	ServiceStatus_REASON_PROGRAM_ENDED ServiceStatus_Reason = 6
 	// A slot has the phase FAILING.
 	ServiceStatus_REASON_TASK_FAILS ServiceStatus_Reason = 7
-	// A task answers its probe only on loopback, and the port is published or was reachable before the update.
+	// A task answers only on loopback, and the port is published or was reachable before the update.
 	ServiceStatus_REASON_ONLY_LOOPBACK ServiceStatus_Reason = 8
 	// A task or its successor waits for a node or a volume, or a node has no room for the task of a global service.
 	ServiceStatus_REASON_TASK_WAITS ServiceStatus_Reason = 9

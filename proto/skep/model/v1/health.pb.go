@@ -70,10 +70,11 @@ func (HealthAction) EnumDescriptor() ([]byte, []int) {
 }
 
 // ProbeAnswer states where a container has answered its HealthProbe. The value of a task never decreases.
+// A task without a probe reports LOOPBACK if a published TCP port has listeners only there, and ADDRESS only after that.
 type ProbeAnswer int32
 
 const (
-	// The task has no probe or has not passed it yet, it uses the network of its host, or its agent does not report the answer.
+	// The task has not passed its probe yet or has nothing to report, it uses the network of its host, or its agent does not report the answer.
 	ProbeAnswer_PROBE_ANSWER_UNSPECIFIED ProbeAnswer = 0
 	// Only at 127.0.0.1 or ::1, which clients outside the container's network namespace cannot reach.
 	ProbeAnswer_PROBE_ANSWER_LOOPBACK ProbeAnswer = 1
