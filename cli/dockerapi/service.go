@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/rollback"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -136,10 +137,10 @@ func (s *Server) updateService(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	var warnings []string
-	image := v.GetPreviousTemplate().GetContainer().GetImage()
+	image := rollback.Template(v).GetContainer().GetImage()
 	switch back := r.URL.Query().Get("rollback"); back {
 	case "previous":
-		req.Rollback = true
+		rollback.Request(req, v)
 	case "", "none":
 		if warnings, err = s.readUpdate(r, req, v); err != nil {
 			return response{}, err

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/rollback"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -112,15 +113,17 @@ func (s spelling) keptTemplate(svc *modelv1.Service) bool {
 	return s.Target != 0 && s.Target == svc.GetTarget() && s.LastRevision == svc.GetLastRevision()
 }
 
-// previousSpec returns the spec of a service before its last update, or nil. The managers keep no previous template of a job, so
+// previousSpec returns the spec to which a rollback of a service leads, or nil. The managers keep no previous template of a job, so
 // it gets its own with the previous image. Programs that update images read that after each update.
 func previousSpec(v *controlv1.ServiceView, s spelling, defaults bool) *swarm.ServiceSpec {
 	svc := v.GetService()
 	switch {
 	case s.keptTemplate(svc):
 		return new(storedSpec(v, v.GetTemplate(), defaults))
-	case v.GetPreviousTemplate() != nil:
-		return new(storedSpec(v, v.GetPreviousTemplate(), defaults))
+	case rollback.Template(v) != nil:
+		return new(storedSpec(v, rollback.Template(v), defaults))
+	case v.GetPreviousTemplate() != nil: // only rotations and restarts, which no rollback undoes
+		return new(storedSpec(v, v.GetTemplate(), defaults))
 	case s.Image != "" && s.LastRevision+1 == svc.GetTarget() && isJob(modeToDocker(svc.GetSpec())):
 		spec := storedSpec(v, v.GetTemplate(), defaults)
 		if c := spec.TaskTemplate.ContainerSpec; !sameImage(c.Image, s.Image) {

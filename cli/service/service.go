@@ -25,7 +25,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Name:  "service",
 		Usage: "create, change and inspect services",
 		Subcommands: []*cli.Command{
-			balance(s), cert(s), create(s), fence(s), inspect(s), logs(s), ls(s), promote(s), ps(s), rm(s), rollback(s), runCommand(s), scale(s), update(s),
+			balance(s), cert(s), create(s), fence(s), inspect(s), logs(s), ls(s), promote(s), ps(s), rm(s), rollbackCommand(s), runCommand(s), scale(s), update(s),
 		},
 	}
 }

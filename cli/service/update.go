@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rollback"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -74,19 +75,14 @@ func checkNewPrivileges(c *cli.Context, v *controlv1.ServiceView) error {
 	return iostreams.WithHint(fmt.Errorf("service %s has container defaults %d, which allow no new privileges", shortName(v), has), `add "--defaults latest"`)
 }
 
-// previousRelease is the flag with which a rollback skips the rotations of secrets and configs.
-const previousRelease = "previous-release"
-
-func rollback(s *iostreams.Streams) *cli.Command {
+func rollbackCommand(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",
-		Usage:     "go back to a service's previous revision",
+		Usage:     "go back to a service's previous release",
 		ArgsUsage: "SERVICE",
-		Description: "A rollback undoes the last change of the containers. If that change was the rotation of a secret or config, " +
-			"the service gets the older data and keeps its release, unless you add --" + previousRelease + ".",
-		Flags: append(converge.Flags(), &cli.BoolFlag{
-			Name: previousRelease, Usage: "go back to the release before the last update, with the current data of its secrets and configs",
-		}),
+		Description: "A rollback undoes the last update of the containers, and keeps the data of secrets and configs that were rotated since. " +
+			"A second rollback undoes the first. During a rotation, a rollback cancels that rotation.",
+		Flags:  converge.Flags(),
 		Before: oneService,
 		Action: conn.With(s, rollBack),
 	}
@@ -98,15 +94,15 @@ var oneService = objects.One("service", listHint)
 func rollBack(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	for _, name := range c.LocalFlagNames() {
 		switch name {
-		case "rollback", "detach", "d", "quiet", "q", "timeout", withAuth, previousRelease:
+		case "rollback", "detach", "d", "quiet", "q", "timeout", withAuth:
 		default:
 			return iostreams.UsageError("--rollback restores the previous revision and cannot be used with --%s", name)
 		}
 	}
 	ref := c.Args().First()
 	return change(ctx, c, api, ref, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
-		req.Rollback, req.PreviousRelease = true, c.Bool(previousRelease)
-		req.RegistryAuth, err = newImageFlags(c, api).credentials(ctx, v.GetPreviousTemplate().GetContainer().GetImage(), keepsCredentials)
+		rollback.Request(req, v)
+		req.RegistryAuth, err = newImageFlags(c, api).credentials(ctx, rollback.Template(v).GetContainer().GetImage(), keepsCredentials)
 		return err
 	})
 }

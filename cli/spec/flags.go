@@ -45,7 +45,7 @@ func UpdateFlags() []cli.Flag {
 		text("image", "run `IMAGE`"),
 		text("args", "pass the arguments in `ARGS`, one quoted string, to the image's entrypoint"),
 		&cli.BoolFlag{Name: "force", Usage: "replace every task even if nothing changed; run a job again"},
-		&cli.BoolFlag{Name: "rollback", Usage: "go back to the previous revision"},
+		&cli.BoolFlag{Name: "rollback", Usage: "go back to the previous release"},
 		&cli.BoolFlag{Name: "registry-auth-rm", Usage: "remove the registry credentials that the service has stored"},
 		text("defaults", "apply the `latest` version's values to container settings that the service does not define"),
 	})

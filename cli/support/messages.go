@@ -21,7 +21,7 @@ func (b *bundle) learnSettings(c *modelv1.Cluster, networks []*modelv1.Network) 
 		b.mask.Learn(v.GetVolume())
 	}
 	for _, v := range b.services {
-		b.mask.Learn(v.GetService().GetSpec(), v.GetTemplate(), v.GetPreviousTemplate())
+		b.mask.Learn(v.GetService().GetSpec(), v.GetTemplate(), v.GetPreviousTemplate(), v.GetRollback().GetTemplate())
 	}
 }
 

@@ -60,12 +60,42 @@ func TestDockerAPIKeepsKeysAndValues(t *testing.T) {
 				r.Errorf("%s %s: %s", method, path, fault)
 			}
 			if same {
+				r.skipRotations(was, now)
 				for _, fault := range vary.differences(was, now, "") {
 					r.Errorf("%s %s: %s", method, path, fault)
 				}
 			}
 		}
 	})
+}
+
+// skipRotations corrects the PreviousSpec in the answers of a released version. After a rotation or a forced restart, it had the
+// settings from before that change, so a client that sent it back restored an old secret. It must now have the current secrets.
+func (r release) skipRotations(was, now any) {
+	if list, is := was.([]any); is {
+		nowList, _ := now.([]any)
+		for i := range min(len(list), len(nowList)) {
+			r.skipRotations(list[i], nowList[i])
+		}
+		return
+	}
+	at := func(v any, keys ...string) any {
+		for _, key := range keys {
+			object, _ := v.(map[string]any)
+			v = object[key]
+		}
+		return v
+	}
+	current, previous := at(now, "Spec", "TaskTemplate"), at(now, "PreviousSpec", "TaskTemplate")
+	recorded, _ := at(was, "PreviousSpec").(map[string]any)
+	hasFiles := at(current, "ContainerSpec", "Secrets") != nil || at(current, "ContainerSpec", "Configs") != nil
+	if recorded == nil || previous == nil || !hasFiles && fmt.Sprint(at(current, "ForceUpdate")) == "0" {
+		return
+	}
+	if got, want := at(previous, "ContainerSpec", "Secrets"), at(current, "ContainerSpec", "Secrets"); got != nil && !reflect.DeepEqual(got, want) {
+		r.Errorf("service %v: PreviousSpec has the secrets %v, want the current ones, %v", at(now, "Spec", "Name"), got, want)
+	}
+	recorded["TaskTemplate"] = previous
 }
 
 // dropDefaultNetwork corrects the answers of a released version. It listed the network isolated in the spec of a service without

@@ -48,10 +48,21 @@ func TestEveryCommandAndFlagIsAccepted(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	rows := previousRelease(t).table(3, "flags.tsv")
+	removed := map[[2]string]bool{}
+	for _, row := range (release{t, "testdata"}).table(3, "removed-flags.tsv") {
+		removed[[2]string{row[0], row[1]}] = true
+	}
 	for _, row := range rows {
-		if err := (flag{row[0], row[1], row[2] == "value"}).check(t); err != nil {
+		err, key := (flag{row[0], row[1], row[2] == "value"}).check(t), [2]string{row[0], row[1]}
+		switch {
+		case err != nil && removed[key]:
+			delete(removed, key)
+		case err != nil:
 			t.Error(err)
 		}
+	}
+	for key := range removed {
+		t.Errorf("removed-flags.tsv lists %s %s, which ctl accepts or the previous release did not have", key[0], key[1])
 	}
 	if len(rows) < 1100 {
 		t.Errorf("checked %d flags, want at least 1100", len(rows))

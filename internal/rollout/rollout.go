@@ -90,3 +90,10 @@ func roleFor(policy *modelv1.UpdateConfig, exclusive bool) modelv1.TaskRole {
 func StartsRollback(old, next *modelv1.Service) bool {
 	return old.GetTarget() != next.GetTarget() && next.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
 }
+
+// CanBeCancelled reports whether s has an update that has not completed, so that a rollback returns to the current revision.
+func CanBeCancelled(s *modelv1.Service) bool {
+	state := s.GetUpdate().GetState()
+	isUnfinished := state == modelv1.UpdateState_UPDATE_STATE_UPDATING || state == modelv1.UpdateState_UPDATE_STATE_PAUSED
+	return isUnfinished && s.GetTarget() != s.GetCurrent() && s.GetPrevious() == s.GetCurrent()
+}

@@ -37,7 +37,7 @@ func TestOnlyAnExplicitFromChangesALimitInAnyHistory(t *testing.T) {
 					case n < 6:
 						h.update()
 					case n < 9:
-						h.rollBack(n == 8)
+						h.rollBack()
 					default: // completes the update, or rolls it back
 						h.finishUpdates()
 						h.check("wait", nil)
@@ -94,13 +94,13 @@ func (h *portHistory) update() {
 	h.check(what, stated)
 }
 
-func (h *portHistory) rollBack(toRelease bool) {
-	canRollBack := h.View("web").GetService().GetPrevious() != 0
-	err := h.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Rollback, r.PreviousRelease = true, toRelease })
-	if err != nil && canRollBack && !toRelease {
+func (h *portHistory) rollBack() {
+	canRollBack := rollbackTemplate(h.Snapshot(), h.View("web").GetService()) != nil
+	err := h.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Rollback = true })
+	if err != nil && canRollBack {
 		h.fail("the rollback was refused: %v", err)
 	}
-	h.check(fmt.Sprintf("rollback (to the previous release: %t)", toRelease), nil)
+	h.check("rollback", nil)
 }
 
 // check compares the ports with those before a step. stated contains the targets for which the step had from.

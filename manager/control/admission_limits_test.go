@@ -211,11 +211,10 @@ func TestNoRollbackRemovesTheLimitOfAHostPort(t *testing.T) {
 		}
 	}
 	for name, requests := range map[string][]func(*controlv1.UpdateServiceRequest){
-		"manual":           {limitWith("web:2", 0), asRollback},
-		"three times":      {limitWith("web:2", 0), asRollback, asRollback, asRollback},
-		"automatic":        {limitWith("broken", 0)},
-		"of canaries":      {limitWith("web:2", 1), asRollback},
-		"previous release": {limitWith("web:2", 0), func(r *controlv1.UpdateServiceRequest) { r.Rollback, r.PreviousRelease = true, true }},
+		"manual":      {limitWith("web:2", 0), asRollback},
+		"three times": {limitWith("web:2", 0), asRollback, asRollback, asRollback},
+		"automatic":   {limitWith("broken", 0)},
+		"of canaries": {limitWith("web:2", 1), asRollback},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inLimitWorld(t, func(w *world) {

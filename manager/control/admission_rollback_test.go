@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,14 +49,14 @@ func (w *world) rotateFor(service id.ID, data string) id.ID {
 	return next
 }
 
-func (w *world) tryRollback(previousRelease bool) (*controlv1.UpdateServiceResponse, error) {
-	return w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true, PreviousRelease: previousRelease})
+func (w *world) tryRollback() (*controlv1.UpdateServiceResponse, error) {
+	return w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true})
 }
 
 // completeRollback rolls the service web back, and returns the warnings.
-func (w *world) completeRollback(previousRelease bool) string {
+func (w *world) completeRollback() string {
 	w.Helper()
-	resp, err := w.tryRollback(previousRelease)
+	resp, err := w.tryRollback()
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -79,33 +80,89 @@ func (w *world) wantRelease(want string) {
 	}
 }
 
-func TestAPlainRollbackAfterARotationRestoresTheDataAndSaysSo(t *testing.T) {
-	t.Parallel()
-	const advice = "to return to revision 1 with image "
-	w, web := newReleaseWorld(t)
-	w.rotateFor(web, "two")
-	if got := w.completeRollback(false); !strings.Contains(got, "was the rotation of secret key") || !strings.Contains(got, advice) {
-		t.Errorf("warnings %q, want the rotation and %q", got, advice)
-	}
-	w.wantRelease("v2 one")
-	if got := w.completeRollback(false); got != "" {
-		t.Errorf("the rollback to the current data warns: %s", got)
-	}
-	w.wantRelease("v2 two")
+// undoRotation gives the service the record that the plain rollback of version 0.4 has left after a rotation.
+func (w *world) undoRotation(service id.ID) {
+	w.Helper()
+	svc := proto.CloneOf(w.snapshot().Service(service))
+	svc.Current, svc.Target, svc.Previous = svc.GetPrevious(), svc.GetPrevious(), svc.GetTarget()
+	svc.Update.State = rollbackCompleted
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 }
 
-func TestAPlainRollbackOfAReleaseWarnsOnlyOfOlderData(t *testing.T) {
+func TestASecondRollbackUndoesTheFirstAndKeepsEachRotation(t *testing.T) {
 	t.Parallel()
 	w, web := newReleaseWorld(t)
-	if got := w.completeRollback(false); got != "" {
-		t.Errorf("warnings %q, want none", got)
+	w.rotateFor(web, "two")
+	for _, want := range []string{"v1 two", "v2 two", "v1 two"} {
+		w.completeRollback()
+		w.wantRelease(want)
 	}
-	w.deploy(web, release("v3"))
-	w.rotate("two")
-	if got := w.completeRollback(false); !strings.Contains(got, "service web uses an older version of secret key") {
-		t.Errorf("warnings %q, want the older version", got)
+	w.rotateFor(web, "three")
+	w.completeRollback()
+	w.wantRelease("v2 three")
+}
+
+func TestTheFieldThatVersion04SendsDoesNotChangeARollback(t *testing.T) {
+	t.Parallel()
+	w, web := newReleaseWorld(t)
+	w.rotateFor(web, "two")
+	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Rollback, req.PreviousRelease = true, true }); err != nil {
+		t.Fatal(err)
 	}
-	w.wantRelease("v1 one")
+	w.wantRelease("v1 two")
+}
+
+func TestARollbackCancelsARotationAndKeepsTheRelease(t *testing.T) {
+	t.Parallel()
+	for name, progress := range map[string]func(w *world, web id.ID){
+		"during the update of the service": func(*world, id.ID) {},
+		"during the update of another one": func(w *world, web id.ID) { w.endUpdate(web, updateCompleted) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w, web := newReleaseWorld(t)
+			other := w.serviceWith("other", withSecrets("key"))
+			w.rotate("wrong")
+			progress(w, web)
+			resp, err := w.tryRollback()
+			if err != nil || !strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "cancels the rotation of secret key") {
+				t.Fatalf("got %v, %v; want a warning about the rotation", resp, err)
+			}
+			w.wantRelease("v2 one")
+			_, err = w.tryRollback()
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "is already being rolled back", "ctl service ps web")
+			w.endUpdate(web, rollbackCompleted)
+			w.endUpdate(other, rollbackCompleted)
+			if key := w.snapshot().NamedFile(secrets.kind, "key"); key.GetRotation().GetState() != modelv1.FileRotationState_FILE_ROTATION_STATE_FAILED {
+				t.Errorf("rotation %v, want a failed one", key.GetRotation())
+			}
+			w.completeRollback()
+			w.wantRelease("v1 one")
+		})
+	}
+}
+
+func TestARollbackCancelsAPausedRestartAndKeepsTheRelease(t *testing.T) {
+	t.Parallel()
+	w, web := newReleaseWorld(t)
+	restarted := release("v2", "key")
+	restarted.Force = 1
+	w.replaceTemplate(web, restarted)
+	w.endUpdate(web, updatePaused)
+	w.completeRollback()
+	w.wantRelease("v2 one")
+}
+
+func TestAFailedUpdateFallsBackToDataThatWasRotatedMeanwhile(t *testing.T) {
+	t.Parallel()
+	w, web := newReleaseWorld(t)
+	w.replaceTemplate(web, release("v3"))
+	second := w.rotate("two")
+	snap := w.snapshot()
+	svc := snap.Service(web)
+	if fallback := snap.Revision(web, svc.GetPrevious()).GetTemplate(); svc.GetCurrent() != svc.GetPrevious() || !refersTo(fallback.GetSecrets(), second) {
+		t.Errorf("service %v falls back to %v, want the current revision with version 2", svc, fallback)
+	}
 }
 
 func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
@@ -120,13 +177,11 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 				w.rotateFor(web, data)
 			}
 		}, "v1 four"},
-		"after a plain rollback of the rotation": {func(w *world, web id.ID) { w.rotateFor(web, "two"); w.completeRollback(false) }, "v1 two"},
+		"after version 0.4 has undone the rotation": {func(w *world, web id.ID) { w.rotateFor(web, "two"); w.undoRotation(web) }, "v1 two"},
 		"after a failed rotation": {func(w *world, web id.ID) {
 			w.rotate("wrong")
 			w.endUpdate(web, updatePaused)
 			w.endUpdate(web, rollbackCompleted)
-			_, err := w.tryRollback(false)
-			w.WantRefusal(err, errdefs.IsFailedPrecondition, "does not have a previous revision", "--previous-release web")
 		}, "v1 one"},
 		"after a later release": {func(w *world, web id.ID) {
 			w.rotateFor(web, "two")
@@ -145,11 +200,18 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 			w.rotateFor(web, "two")
 		}, "v2 two"},
 		"after a release that removed the secret": {func(w *world, web id.ID) { w.deploy(web, release("v3")); w.rotate("two") }, "v2 two"},
+		"after the rotated secret was removed": {func(w *world, web id.ID) {
+			w.deploy(web, release("v3"))
+			w.rotate("two")
+			if _, err := w.removeSecret("key"); err != nil {
+				w.Fatal(err)
+			}
+		}, "v2 two"},
 		"after an update that only reorders and renews the secrets": {func(w *world, web id.ID) {
 			w.secret("other", "x")
 			w.deploy(web, release("v3", "key", "other"))
 			w.rotateFor(web, "two")
-			w.completeRollback(false)
+			w.undoRotation(web)
 			w.deploy(web, release("v3", "other", "key"))
 		}, "v2 two"},
 	} {
@@ -157,36 +219,14 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 			t.Parallel()
 			w, web := newReleaseWorld(t)
 			c.history(w, web)
-			image := w.View("web").GetTemplate().GetContainer().GetImage()
-			if got := w.completeRollback(true); !strings.HasPrefix(got, "service web returns to revision ") || !strings.HasSuffix(got, image) {
-				t.Errorf("warnings %q, want only the revision and its image", got)
+			shown := cmp.Or(w.View("web").GetRollback().GetTemplate(), w.View("web").GetPreviousTemplate())
+			if got := w.completeRollback(); strings.Contains(got, "older") {
+				t.Errorf("warnings %q, want none about older data", got)
+			}
+			if got := w.View("web").GetTemplate(); !proto.Equal(got, shown) {
+				t.Errorf("the service has %v, but its view has announced %v", got, shown)
 			}
 			w.wantRelease(c.want)
-		})
-	}
-}
-
-func TestThePreviousReleaseIsNeverOneThatARollbackHasLeft(t *testing.T) {
-	t.Parallel()
-	for name, rollBack := range map[string]func(w *world, web id.ID){
-		"a plain rollback":     func(w *world, _ id.ID) { w.completeRollback(false) },
-		"a completed rollback": func(w *world, _ id.ID) { w.completeRollback(true) },
-		"a rollback in progress, after a rotation": func(w *world, web id.ID) {
-			w.rotateFor(web, "one, renewed")
-			if _, err := w.tryRollback(true); err != nil {
-				w.Fatal(err)
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w, web := newReleaseWorld(t)
-			rollBack(w, web)
-			_, err := w.tryRollback(true)
-			w.WantRefusal(err, errdefs.IsFailedPrecondition, "was already rolled back from revision", "ctl service ps web")
-			if dir := w.View("web").GetTemplate().GetContainer().GetDir(); dir != "/v1" {
-				t.Errorf("service web runs %s, want /v1", dir)
-			}
 		})
 	}
 }
@@ -205,7 +245,7 @@ func TestThePreviousReleaseOutlivesTheHistoryButItsDataDoesNot(t *testing.T) {
 		if snap := w.snapshot(); snap.Revision(web, 2) != nil || snap.File(first) != nil {
 			t.Errorf("revision 2 is %v and the first version is %v, want both deleted", snap.Revision(web, 2), snap.File(first))
 		}
-		w.completeRollback(true)
+		w.completeRollback()
 		w.wantRelease("v1 data 2")
 	})
 }
@@ -214,7 +254,7 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 	t.Parallel()
 	refused := func(w *world, text, hint string) {
 		w.Helper()
-		_, err := w.tryRollback(true)
+		_, err := w.tryRollback()
 		w.WantRefusal(err, func(err error) bool { return errdefs.IsFailedPrecondition(err) || errdefs.IsInvalidArgument(err) }, text, hint)
 	}
 	t.Run("for a rotation that an earlier version has stored", func(t *testing.T) {
@@ -224,25 +264,30 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 		svc := proto.CloneOf(w.snapshot().Service(web))
 		svc.PreviousRelease = 0
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
-		refused(w, "do not have a previous release", "ctl service update")
+		refused(w, "does not have a previous revision", "ctl secret rotate key")
 		w.wantRelease("v2 two")
 	})
-	t.Run("during a rotation", func(t *testing.T) {
+	t.Run("if the service was only rotated", func(t *testing.T) {
 		t.Parallel()
-		w, _ := newReleaseWorld(t)
-		w.rotate("two")
-		refused(w, "secret key is being rotated", "try again after the rotation")
+		w := newFileWorld(t)
+		w.secret("key", "one")
+		w.rotateFor(w.serviceWith("web", release("v1", "key")), "two")
+		refused(w, "rotations and forced restarts do not count", "rotate again with the right data: ctl secret rotate key FILE")
+		w.wantRelease("v1 two")
 	})
 	t.Run("until a removed secret exists again", func(t *testing.T) {
 		t.Parallel()
 		w, web := newReleaseWorld(t)
 		w.deploy(web, release("v3"))
+		restarted := release("v3")
+		restarted.Force = 1
+		w.deploy(web, restarted)
 		if _, err := w.removeSecret("key"); err != nil {
 			t.Fatal(err)
 		}
 		refused(w, "needs secret key, which was removed", "ctl secret create key FILE")
 		w.secret("key", "again")
-		w.completeRollback(true)
+		w.completeRollback()
 		w.wantRelease("v2 again")
 	})
 	t.Run("if its network was removed", func(t *testing.T) {
@@ -267,48 +312,28 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir, req.Canaries = "/v3", 1 }); err != nil {
 			t.Fatal(err)
 		}
-		w.completeRollback(true)
+		w.completeRollback()
 		w.rotateFor(web, "two")
-		refused(w, "do not have a previous release", "ctl service update")
+		refused(w, "does not have a previous revision", "ctl secret rotate key")
 	})
-	t.Run("without a rollback", func(t *testing.T) {
-		t.Parallel()
-		w, _ := newReleaseWorld(t)
-		err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.PreviousRelease = true })
-		w.WantRefusal(err, errdefs.IsInvalidArgument, "only a rollback", "")
-	})
-}
-
-func TestARotationDoesNotKeepAReleaseThatWasRolledBack(t *testing.T) {
-	t.Parallel()
-	for _, previousRelease := range []bool{false, true} {
-		w, web := newReleaseWorld(t)
-		if previousRelease {
-			w.rotateFor(web, "two")
-		}
-		w.completeRollback(previousRelease)
-		w.rotateFor(web, "three")
-		_, err := w.tryRollback(true)
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "do not have a previous release", "ctl service update")
-	}
 }
 
 func TestAnUpdateDuringARollbackFallsBackToTheEarlierRelease(t *testing.T) {
 	t.Parallel()
-	for _, previousRelease := range []bool{false, true} {
+	for _, rotated := range []bool{false, true} {
 		w, web := newReleaseWorld(t)
-		if previousRelease {
+		if rotated {
 			w.rotateFor(web, "two")
-		} else { // the second plain rollback leads forward, to v2
-			w.completeRollback(false)
+		} else { // the second rollback leads forward, to v2
+			w.completeRollback()
 		}
-		if _, err := w.tryRollback(previousRelease); err != nil {
+		if _, err := w.tryRollback(); err != nil {
 			t.Fatal(err)
 		}
 		w.replaceTemplate(web, release("v3", "key"))
 		snap := w.snapshot()
 		if got := snap.Revision(web, snap.Service(web).GetPrevious()).GetTemplate().GetContainer().GetDir(); got != "/v1" {
-			t.Errorf("previous release %t: a failed update returns to %s, want /v1", previousRelease, got)
+			t.Errorf("rotated %t: a failed update returns to %s, want /v1", rotated, got)
 		}
 	}
 }
@@ -317,11 +342,11 @@ func TestTheRollbackOfACanaryToTheCurrentDataReplacesAllTasks(t *testing.T) {
 	t.Parallel()
 	w, web := newReleaseWorld(t)
 	w.rotateFor(web, "two")
-	w.completeRollback(false)
+	w.undoRotation(web)
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir, req.Canaries = "/v3", 1 }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.tryRollback(true); err != nil {
+	if _, err := w.tryRollback(); err != nil {
 		t.Fatal(err)
 	}
 	w.wantRelease("v2 two")
@@ -344,7 +369,7 @@ func TestThePreviousReleaseKeepsTheCredentialsOfItsRegistry(t *testing.T) {
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 }); err != nil {
 		t.Fatal(err)
 	}
-	w.completeRollback(true)
+	w.completeRollback()
 	if authFor(w.snapshot().Service(web), "registry.example/web") == nil {
 		t.Error("the service has no credentials for the image of its previous release")
 	}
@@ -384,7 +409,7 @@ func TestAServiceWithOlderDataIsNamedUntilItIsUpdated(t *testing.T) {
 	if got := reports(); len(got) > 0 {
 		t.Errorf("with the current data: %q", got)
 	}
-	w.completeRollback(false)
+	w.undoRotation(web)
 	const command = "ctl service update --secret-rm key --secret-add 'source=key,target=/etc/my key,mode=0400' web"
 	want := []string{
 		"service web uses an older version of secret key",

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -76,7 +77,7 @@ func TestADeployedVersionGetsTheNameAndChangesNoService(t *testing.T) {
 	w.wantConf("a", "a b")
 	w.deploy(web, withConfig("v1"))
 	w.wantConf("b", "a b")
-	if warnings := w.completeRollback(false); strings.Contains(warnings, "rotation") {
+	if warnings := w.completeRollback(); strings.Contains(warnings, "rotation") {
 		t.Errorf("the rollback warns %q, although no rotation took place", warnings)
 	}
 	w.wantConf("a", "a b")
@@ -154,7 +155,7 @@ func TestThePreviousReleaseKeepsTheConfigOfItsDeployment(t *testing.T) {
 		w.deploy(web, withConfig(next))
 		w.rotateFor(web, "two")
 		w.rotateFor(web, "three")
-		w.completeRollback(true)
+		w.completeRollback()
 		w.wantRelease("v1 three")
 		w.wantConf("a", "a b")
 	}
@@ -167,8 +168,40 @@ func TestThePreviousReleaseGetsTheCurrentVersionOfADeployedSecret(t *testing.T) 
 		t.Fatal(err)
 	}
 	w.deploy(web, withConfig("v2"))
-	w.completeRollback(true)
+	w.completeRollback()
 	w.wantRelease("v1 two")
+}
+
+func TestARollbackOfAnUnfinishedDeploymentReturnsToTheSecretThatStillRuns(t *testing.T) {
+	t.Parallel()
+	w, web := newDeployWorld(t)
+	if _, err := w.tryDeployFile(w.snapshot().NamedFile(secrets.kind, "key"), "wrong"); err != nil {
+		t.Fatal(err)
+	}
+	w.replaceTemplate(web, withConfig("v1"))
+	w.endUpdate(web, updatePaused)
+	if got := w.completeRollback(); !strings.Contains(got, "older version of secret key") {
+		t.Errorf("warnings %q, want the older version", got)
+	}
+	w.wantRelease("v1 one")
+}
+
+func TestARollbackKeepsTheRotationOfAConfigThatADeploymentHasReplacedSince(t *testing.T) {
+	t.Parallel()
+	w, web := newDeployWorld(t)
+	w.deploy(web, withConfig("v2"))
+	if _, err := w.RotateConfig(w.Ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("b")}); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if err := RotateConfigs(w.Context(), w.DB, slog.New(slog.DiscardHandler)); err != nil {
+			t.Fatal(err)
+		}
+		w.endUpdate(web, updateCompleted)
+	}
+	w.deployConf("c")
+	w.completeRollback()
+	w.wantConf("b", "b c")
 }
 
 func TestDataThatCannotBeDeployedIsRefused(t *testing.T) {

@@ -213,13 +213,13 @@ func TestTheRefusalToRemoveASecretNamesItsServices(t *testing.T) {
 	if err != nil || len(list.GetSecrets()) != 0 {
 		t.Errorf("list %v, %v after the removal", list, err)
 	}
-	w.secret("key", "next") // the name is free
 	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "b", Rollback: true}); err != nil {
 		t.Fatalf("a rollback to the removed secret: %v", err)
 	}
 	if f := w.snapshot().File(x); string(f.GetData()) != "hunter2" {
 		t.Errorf("the service has the secret %v, want the former one", f)
 	}
+	w.secret("key", "next") // the name is free
 	for _, service := range []id.ID{a, b} {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: service.Bytes()}}})
 	}

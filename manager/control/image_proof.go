@@ -78,7 +78,7 @@ func needsRegistry(v imagetrust.Verdict) bool {
 func queryUpdate(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) imageQuery {
 	t := msg.GetTemplate()
 	if msg.GetRollback() {
-		if t = rollbackTemplate(snap, svc, msg); !strings.Contains(t.GetContainer().GetImage(), "@") {
+		if t = rollbackTemplate(snap, svc); !strings.Contains(t.GetContainer().GetImage(), "@") {
 			return imageQuery{}
 		}
 	}

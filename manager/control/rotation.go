@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -290,7 +291,7 @@ func (r rotation) run(step rotationStep) error {
 	case endFailedRotation:
 		return errors.Join(r.release(), r.end(modelv1.FileRotationState_FILE_ROTATION_STATE_FAILED, r.named.GetRotation().GetMessage()), r.kind.retire(r.tx, r.next))
 	case completeRotation:
-		return errors.Join(r.release(), r.moveName())
+		return errors.Join(r.release(), r.renewEarlierRevisions(), r.moveName())
 	}
 	return nil
 }
@@ -348,7 +349,7 @@ func (r rotation) restore(service id.ID) error {
 		return r.setVersion(service, r.named)
 	}
 	a.chooseTarget = func() error {
-		err := a.rollBack()
+		err := orchestrate.RollBack(a.svc, now(r.tx.Snapshot))
 		a.svc.Previous = 0 // a rollback must not lead to the failed version
 		return err
 	}

@@ -171,17 +171,14 @@ func TestAFailedRotationKeepsOtherChanges(t *testing.T) {
 	}
 }
 
-func TestAServiceThatWasRolledBackGetsTheNextVersion(t *testing.T) {
+func TestAServiceWithAnOlderVersionGetsTheNextVersion(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
 	first := w.secret("key", "one")
 	a := w.serviceWith("a", withSecrets("key"))
 	second := w.rotate("wrong")
 	w.endUpdate(a, updateCompleted)
-	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "a", Rollback: true}); err != nil {
-		t.Fatal(err)
-	}
-	w.endUpdate(a, rollbackCompleted)
+	w.undoRotation(a)
 	w.wantSecret(second, a, first)
 	if _, err := w.removeSecret("key"); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "in use by service a") {
 		t.Errorf("removal while a service uses the first version: %v", err)

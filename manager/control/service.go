@@ -97,7 +97,7 @@ func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, i
 }
 
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
-// also roll back to the previous revision or release.
+// also roll back to the previous release.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	checked, image := msg, imageAnswer{}
 	var changed, warnings []string
@@ -141,8 +141,6 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest, ima
 		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, canaries: msg.GetCanaries(), stack: msg.GetStack(),
 	}
 	switch {
-	case msg.GetPreviousRelease():
-		a.origin, a.chooseTarget = rollback, a.rollBackRelease
 	case msg.GetRollback():
 		a.origin, a.chooseTarget = rollback, a.rollBack
 	case msg.GetTemplate() != nil || a.latestDefaults || !a.networks.isEmpty():
@@ -162,8 +160,6 @@ func checkEditable(svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) er
 		return lookup.NotFound("service", msg.GetRef())
 	case svc.GetRemoving():
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s is being removed", msg.GetRef())
-	case msg.GetPreviousRelease() && !msg.GetRollback():
-		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: only a rollback can return to the previous release", msg.GetRef())
 	case msg.GetVersion() == 0 && !msg.GetRollback():
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: the version that the change is based on is missing", msg.GetRef())
 	case msg.GetVersion() != 0 && !hasSettingsOf(svc, msg.GetVersion()):
@@ -252,7 +248,7 @@ func templateToCheck(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.
 	if !msg.GetRollback() {
 		return msg.GetTemplate()
 	}
-	mounts := slices.Clone(rollbackTemplate(snap, svc, msg).GetContainer().GetMounts())
+	mounts := slices.Clone(rollbackTemplate(snap, svc).GetContainer().GetMounts())
 	mounts = slices.DeleteFunc(mounts, func(m *modelv1.Mount) bool { return !m.GetCheckOptions() })
 	return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: mounts}}
 }

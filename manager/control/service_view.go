@@ -50,6 +50,7 @@ func (v serviceViewer) viewOf(svc *modelv1.Service, s servicestatus.Status) *con
 	if servicemode.HasNodeSlots(svc.GetSpec()) {
 		view.Desired, view.LeftOut = s.GetDesired()-s.Absent, s.Absent
 	}
+	view.Rollback = rollbackView(snap, svc)
 	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
 	view.Identity = namesInCertificates(snap, svc, view.GetTemplate())
 	view.Images = lookup.ImageVerdicts(snap, svc)
@@ -64,4 +65,16 @@ func (v serviceViewer) viewOf(svc *modelv1.Service, s servicestatus.Status) *con
 		view.Desired = 0
 	}
 	return view
+}
+
+// rollbackView describes the rollback of a service. It returns nil if the previous template says everything.
+func rollbackView(snap *store.Snapshot, svc *modelv1.Service) *controlv1.RollbackView {
+	if svc.GetPrevious() == 0 && svc.GetPreviousRelease() == 0 {
+		return nil
+	}
+	r, err := lookup.RollbackOf(snap, svc)
+	if err == nil && !r.NeedsCopy && len(r.Rotations) == 0 {
+		return nil
+	}
+	return &controlv1.RollbackView{Template: volumespec.VisibleTemplate(r.Template), Rotations: r.Rotations}
 }

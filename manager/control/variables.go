@@ -26,6 +26,9 @@ func visibleService(ctx context.Context, v *controlv1.ServiceView) *controlv1.Se
 		return discoveredService(v)
 	case !seesValues(ctx, v.GetService().GetSpec().GetName()):
 		v.Template, v.PreviousTemplate = clusterspec.WithHiddenValues(v.GetTemplate()), clusterspec.WithHiddenValues(v.GetPreviousTemplate())
+		if r := v.GetRollback(); r != nil {
+			r.Template = clusterspec.WithHiddenValues(r.GetTemplate())
+		}
 	}
 	return v
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/rollback"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -75,10 +76,10 @@ func setForce(s *state.Service, f Form, req *controlv1.UpdateServiceRequest) err
 
 var rollBack = &Action{
 	Name: "rollback", Label: "Roll back", Need: rpcv1.Need_NEED_OPERATE,
-	applies: func(t Target) bool { return stays(t) && t.Service.GetPreviousTemplate() != nil },
+	applies: func(t Target) bool { return stays(t) && rollback.Template(t.Service.ServiceView) != nil },
 	Plan: withPreview(setRollback, func(t Target) Plan {
-		v, to := t.Service, summary.Version(t.Service.GetPreviousTemplate().GetContainer().GetImage())
-		if to == summary.ServiceVersion(v) {
+		v, to := t.Service, summary.Version(rollback.Template(t.Service.ServiceView).GetContainer().GetImage())
+		if to == summary.ServiceVersion(v) || hidesPreviousRelease(v) {
 			to = "its previous settings"
 		}
 		return Plan{
@@ -91,7 +92,10 @@ var rollBack = &Action{
 
 // returning says which settings a rollback restores, and which it keeps.
 func returning(v *state.Service) (effects []Effect) {
-	now, previous := v.GetTemplate(), v.GetPreviousTemplate()
+	if hidesPreviousRelease(v) {
+		return []Effect{{Risk, "The service returns to the release before its last rotation or restart, and keeps rotated data. A manager with version 0.4 does not show that release."}}
+	}
+	now, previous := v.GetTemplate(), rollback.Template(v.ServiceView)
 	if from, to := now.GetContainer().GetImage(), previous.GetContainer().GetImage(); from != to {
 		withDigest := formatter.Image(from, false) == formatter.Image(to, false)
 		effects = append(effects, Effect{Moves, fmt.Sprintf("The image returns from %s to %s.", formatter.Image(from, withDigest), formatter.Image(to, withDigest))})
@@ -103,14 +107,26 @@ func returning(v *state.Service) (effects []Effect) {
 	if len(effects) == 0 {
 		effects = []Effect{{Fact, "The previous settings of the tasks are the same as the current ones."}}
 	}
+	if rotations := v.GetRollback().GetRotations(); len(rotations) > 0 {
+		effects = append(effects, Effect{Risk, "This cancels the rotation of " + strings.Join(rotations, ", ") + ", also for other services."})
+	} else if len(previous.GetSecrets())+len(previous.GetConfigs()) > 0 {
+		effects = append(effects, Effect{Fact, "Secrets and configs that were rotated keep their new data."})
+	}
 	if ports := v.Spec().GetPorts(); len(ports) > 0 {
 		effects = append(effects, Effect{Risk, "The published ports stay open, even if the last update has added them: " + formatter.Ports(ports) + "."})
 	}
 	return append(effects, Effect{Fact, "The number of tasks, the labels of the service, and its policies for updates and restarts do not change."})
 }
 
-func setRollback(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
-	req.Rollback = true
+// hidesPreviousRelease reports whether a rollback skips the previous revision, and the manager has not said where it leads.
+func hidesPreviousRelease(v *state.Service) bool {
+	svc := v.GetService()
+	skips := !slices.Contains([]uint64{0, svc.GetTarget(), svc.GetPrevious()}, svc.GetPreviousRelease())
+	return skips && v.GetRollback() == nil && !rollout.CanBeCancelled(svc)
+}
+
+func setRollback(v *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
+	rollback.Request(req, v.ServiceView)
 	return nil
 }
 

@@ -204,6 +204,23 @@ func TestADrainSaysWhichDataStaysBehind(t *testing.T) {
 	})
 }
 
+func TestTheDialogOfARollbackDescribesWhatTheManagerAnnounces(t *testing.T) {
+	release := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "registry.example/shop/web:4.17.0"}, Secrets: []*modelv1.FileReference{{Name: "key"}}}
+	for want, rollback := range map[string]*controlv1.RollbackView{
+		"to registry.example/shop/web:4.17.0":    {Template: release},
+		"rotated keep their new data":            {Template: release},
+		"cancels the rotation of secret key":     {Template: release, Rotations: []string{"secret key"}},
+		"version 0.4 does not show that release": nil,
+	} {
+		serve(t, func() *uitest.Swarm {
+			s := uitest.Crowded()
+			web := s.Service("shop_web")
+			web.Rollback, web.Service.PreviousRelease = rollback, 99
+			return s
+		}, func(s *site) { s.wantOnPage("/services/shop_web/rollback", want) })
+	}
+}
+
 func TestADialogNamesWhatReturnsStaysAndCloses(t *testing.T) {
 	serve(t, uitest.Crowded, func(s *site) {
 		s.wantOnPage("/services/shop_web/rollback", "from registry.example/shop/web:4.18.2 to registry.example/shop/web:4.18.1",

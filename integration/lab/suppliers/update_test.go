@@ -32,7 +32,7 @@ func TestAnUpdateBehindTraefikLosesNoRequest(t *testing.T) {
 		}
 		awaitPoll()
 		s.underLoad("http://shop.example.com/", nil, func() {
-			s.do("ctl service update -q --force web; ctl service rollback -q web")
+			s.do("ctl service update -q --env-add STEP=next web; ctl service rollback -q web")
 			awaitPoll()
 		})
 		s.do("ctl service rm web")

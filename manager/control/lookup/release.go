@@ -24,6 +24,9 @@ func PreviousRelease(snap *store.Snapshot, svc *modelv1.Service) uint64 {
 
 // SameRelease reports whether two templates differ at most in rotations and forced restarts.
 func SameRelease(snap *store.Snapshot, a, b *modelv1.TaskTemplate) bool {
+	if a.GetContainer().GetImage() != b.GetContainer().GetImage() { // the usual case needs no copies
+		return false
+	}
 	for _, r := range a.GetConfigs() {
 		for _, other := range b.GetConfigs() {
 			if r.GetTarget() == other.GetTarget() && filespec.OfOtherReleases(fileOf(snap, r), fileOf(snap, other)) {
@@ -62,10 +65,10 @@ type OutdatedFile struct {
 	Flags []string
 }
 
-// OutdatedFiles returns the secrets and configs of which t has an older version, as after a rollback. It leaves out those
+// OutdatedFiles returns the secrets and configs of which t has an older version, as after a failed deployment. It leaves out those
 // with a rotation in progress, because the rotation updates every service.
 func OutdatedFiles(snap *store.Snapshot, t *modelv1.TaskTemplate) (out []OutdatedFile) {
-	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
+	for _, kind := range fileKinds {
 		for _, r := range filespec.ReferencesOf(kind, t) {
 			if !fileOf(snap, r).GetRemoving() { // it is the current version, or the next one
 				continue

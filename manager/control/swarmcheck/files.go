@@ -8,7 +8,7 @@ import (
 	"github.com/skep-project/skep/manager/store"
 )
 
-// olderVersions finds the services that a rollback has left with older data. It reads only their target revisions, because an
+// olderVersions finds the services that a failed or undone deployment has left with older data. It reads only their target revisions, because an
 // update in progress replaces the others.
 func olderVersions(snap *store.Snapshot) (found weaknesses) {
 	for svc := range snap.Services() {

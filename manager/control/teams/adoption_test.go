@@ -139,7 +139,7 @@ func TestAnEndedAllowanceAlsoTakesThePreviousRelease(t *testing.T) {
 		if w.must(change, err); !strings.Contains(strings.Join(change.GetWarnings(), "\n"), "shop_web cannot return to its previous release") {
 			w.Errorf("got the warnings %q, want one about the previous release", change.GetWarnings())
 		}
-		w.WantRefusal(w.Update("shop_web", rollBackRelease), errdefs.IsFailedPrecondition, "do not have a previous release", "")
+		w.WantRefusal(w.Update("shop_web", rollBack), errdefs.IsFailedPrecondition, "does not have a previous revision", "")
 	})
 }
 

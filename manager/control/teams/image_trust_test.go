@@ -79,11 +79,6 @@ func toImage(image string) func(*controlv1.UpdateServiceRequest) {
 
 func rollBack(r *controlv1.UpdateServiceRequest) { r.Spec, r.Template, r.Rollback = nil, nil, true }
 
-func rollBackRelease(r *controlv1.UpdateServiceRequest) {
-	rollBack(r)
-	r.PreviousRelease = true
-}
-
 func TestThePreviousReleaseMustHaveATrustedImage(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
@@ -96,9 +91,9 @@ func TestThePreviousReleaseMustHaveATrustedImage(t *testing.T) {
 		w.must(nil, w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }))
 		w.run()
 		w.must(w.changeTrust(`remove {pattern: "example.com/old/*"}`))
-		w.WantRefusal(w.Update("web", rollBackRelease), errdefs.IsFailedPrecondition, "no rule allows it", "ctl image trust add example.com/old/web")
+		w.WantRefusal(w.Update("web", rollBack), errdefs.IsFailedPrecondition, "no rule allows it", "ctl image trust add example.com/old/web")
 		w.must(w.changeTrust(`add {pattern: "example.com/old/*"}`))
-		if w.must(nil, w.Update("web", rollBackRelease)); w.imageOf("web") != pinned("example.com/old/web:1") {
+		if w.must(nil, w.Update("web", rollBack)); w.imageOf("web") != pinned("example.com/old/web:1") {
 			w.Errorf("the service has %s, want its first image", w.imageOf("web"))
 		}
 	})

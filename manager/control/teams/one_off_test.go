@@ -123,8 +123,6 @@ func TestARotationLeavesAOneOffJobAloneAndItsSourceRemovesIt(t *testing.T) {
 		if v.GetService().GetLastRevision() != 1 || v.GetRunning() != 1 || w.Snapshot().File(swarmtest.ID(v.GetTemplate().GetSecrets()[0].GetFile())) == nil {
 			w.Errorf("got %v, want the first revision running with its secret", v)
 		}
-		w.must(nil, w.Update("web", rollBack)) // to a version without the name
-		w.run()
 		w.oneOff(w.Server, `ref: "web"`)
 		w.must(w.RemoveService(w.Ctx(), parse(w.T, &controlv1.RemoveServiceRequest{}, `ref: "web"`)))
 		w.must(w.RemoveSecret(w.Ctx(), parse(w.T, &controlv1.RemoveSecretRequest{}, `ref: "pw"`)))

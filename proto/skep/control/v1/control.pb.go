@@ -3724,7 +3724,9 @@ type ServiceView struct {
 	// The nodes of service.unconfirmed_nodes. Empty: each removed port and each limit is in effect on all nodes.
 	UnconfirmedNodes []*UnconfirmedNode `protobuf:"bytes,14,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
 	// Absent: the manager has version 0.4.
-	Status        *ServiceStatus `protobuf:"bytes,15,opt,name=status,proto3" json:"status,omitempty"`
+	Status *ServiceStatus `protobuf:"bytes,15,opt,name=status,proto3" json:"status,omitempty"`
+	// Absent: a rollback returns to previous_template and cancels no rotation, or the manager has version 0.4.
+	Rollback      *RollbackView `protobuf:"bytes,16,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3864,6 +3866,68 @@ func (x *ServiceView) GetStatus() *ServiceStatus {
 	return nil
 }
 
+func (x *ServiceView) GetRollback() *RollbackView {
+	if x != nil {
+		return x.Rollback
+	}
+	return nil
+}
+
+// What a rollback of a service would do now.
+type RollbackView struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The template that the service would get. Absent: the leader would refuse the rollback.
+	Template *v1.TaskTemplate `protobuf:"bytes,1,opt,name=template,proto3" json:"template,omitempty"`
+	// The rotations that the rollback would cancel, for example "secret cert".
+	Rotations     []string `protobuf:"bytes,2,rep,name=rotations,proto3" json:"rotations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RollbackView) Reset() {
+	*x = RollbackView{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RollbackView) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RollbackView) ProtoMessage() {}
+
+func (x *RollbackView) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RollbackView.ProtoReflect.Descriptor instead.
+func (*RollbackView) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *RollbackView) GetTemplate() *v1.TaskTemplate {
+	if x != nil {
+		return x.Template
+	}
+	return nil
+}
+
+func (x *RollbackView) GetRotations() []string {
+	if x != nil {
+		return x.Rotations
+	}
+	return nil
+}
+
 // UnconfirmedNode is a node that may still admit clients that a change of a service has excluded.
 type UnconfirmedNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3876,7 +3940,7 @@ type UnconfirmedNode struct {
 
 func (x *UnconfirmedNode) Reset() {
 	*x = UnconfirmedNode{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3888,7 +3952,7 @@ func (x *UnconfirmedNode) String() string {
 func (*UnconfirmedNode) ProtoMessage() {}
 
 func (x *UnconfirmedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3901,7 +3965,7 @@ func (x *UnconfirmedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnconfirmedNode.ProtoReflect.Descriptor instead.
 func (*UnconfirmedNode) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UnconfirmedNode) GetName() string {
@@ -3934,7 +3998,7 @@ type MountFault struct {
 
 func (x *MountFault) Reset() {
 	*x = MountFault{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4010,7 @@ func (x *MountFault) String() string {
 func (*MountFault) ProtoMessage() {}
 
 func (x *MountFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4023,7 @@ func (x *MountFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountFault.ProtoReflect.Descriptor instead.
 func (*MountFault) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *MountFault) GetMessage() string {
@@ -3997,7 +4061,7 @@ type NetworkSummary struct {
 
 func (x *NetworkSummary) Reset() {
 	*x = NetworkSummary{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4073,7 @@ func (x *NetworkSummary) String() string {
 func (*NetworkSummary) ProtoMessage() {}
 
 func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4086,7 @@ func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSummary.ProtoReflect.Descriptor instead.
 func (*NetworkSummary) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NetworkSummary) GetId() []byte {
@@ -4063,7 +4127,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4139,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4152,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListServicesRequest) GetFilter() *Filter {
@@ -4116,7 +4180,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4192,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4205,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceView {
@@ -4167,7 +4231,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4243,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4256,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -4211,7 +4275,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4287,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4300,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetServiceResponse) GetService() *ServiceView {
@@ -4257,7 +4321,8 @@ type UpdateServiceRequest struct {
 	Spec *v1.ServiceSpec `protobuf:"bytes,4,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The complete new template. Absent: the template does not change.
 	Template *v1.TaskTemplate `protobuf:"bytes,5,opt,name=template,proto3" json:"template,omitempty"`
-	// Return to the previous revision. The leader then ignores spec and template.
+	// Cancel an unfinished update or rotation, or else return to the previous release with the current data of its secrets and
+	// configs. The leader then ignores spec and template.
 	Rollback bool `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	// Credentials for the registry of the image that the service has after the change.
 	// Absent: existing credentials for this registry stay. An empty message removes the stored credentials.
@@ -4273,8 +4338,7 @@ type UpdateServiceRequest struct {
 	DockerSpelling []byte `protobuf:"bytes,20,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
 	// See Service.canaries. 0: an update with canaries keeps their number, and any other has none.
 	Canaries uint64 `protobuf:"varint,21,opt,name=canaries,proto3" json:"canaries,omitempty"`
-	// Only with rollback: skip the revisions that differ only in the versions of secrets and configs, and return to the
-	// release before them. The service gets the current version of each secret and config of that release.
+	// Only a leader with version 0.4 reads this field. Without it, that leader's rollback can undo a completed rotation.
 	PreviousRelease bool `protobuf:"varint,22,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
 	// Set if the request is a part of the deployment of a stack.
 	Stack         *StackContext `protobuf:"bytes,1000,opt,name=stack,proto3" json:"stack,omitempty"`
@@ -4284,7 +4348,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4360,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4373,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UpdateServiceRequest) GetRequestId() []byte {
@@ -4423,7 +4487,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4499,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +4512,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UpdateServiceResponse) GetId() []byte {
@@ -4489,7 +4553,7 @@ type RemoveServiceRequest struct {
 
 func (x *RemoveServiceRequest) Reset() {
 	*x = RemoveServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4565,7 @@ func (x *RemoveServiceRequest) String() string {
 func (*RemoveServiceRequest) ProtoMessage() {}
 
 func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4578,7 @@ func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveServiceRequest) GetRequestId() []byte {
@@ -4540,7 +4604,7 @@ type RemoveServiceResponse struct {
 
 func (x *RemoveServiceResponse) Reset() {
 	*x = RemoveServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +4616,7 @@ func (x *RemoveServiceResponse) String() string {
 func (*RemoveServiceResponse) ProtoMessage() {}
 
 func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4565,7 +4629,7 @@ func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoveServiceResponse) GetId() []byte {
@@ -4585,7 +4649,7 @@ type CreateNetworkRequest struct {
 
 func (x *CreateNetworkRequest) Reset() {
 	*x = CreateNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4597,7 +4661,7 @@ func (x *CreateNetworkRequest) String() string {
 func (*CreateNetworkRequest) ProtoMessage() {}
 
 func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4610,7 +4674,7 @@ func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CreateNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CreateNetworkRequest) GetRequestId() []byte {
@@ -4638,7 +4702,7 @@ type CreateNetworkResponse struct {
 
 func (x *CreateNetworkResponse) Reset() {
 	*x = CreateNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4650,7 +4714,7 @@ func (x *CreateNetworkResponse) String() string {
 func (*CreateNetworkResponse) ProtoMessage() {}
 
 func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4663,7 +4727,7 @@ func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CreateNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateNetworkResponse) GetId() []byte {
@@ -4690,7 +4754,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4766,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +4779,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListNetworksRequest) GetFilter() *Filter {
@@ -4744,7 +4808,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4820,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +4833,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*v1.Network {
@@ -4795,7 +4859,7 @@ type GetNetworkRequest struct {
 
 func (x *GetNetworkRequest) Reset() {
 	*x = GetNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4807,7 +4871,7 @@ func (x *GetNetworkRequest) String() string {
 func (*GetNetworkRequest) ProtoMessage() {}
 
 func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4820,7 +4884,7 @@ func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkRequest.ProtoReflect.Descriptor instead.
 func (*GetNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetNetworkRequest) GetRef() string {
@@ -4839,7 +4903,7 @@ type GetNetworkResponse struct {
 
 func (x *GetNetworkResponse) Reset() {
 	*x = GetNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4851,7 +4915,7 @@ func (x *GetNetworkResponse) String() string {
 func (*GetNetworkResponse) ProtoMessage() {}
 
 func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4864,7 +4928,7 @@ func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkResponse.ProtoReflect.Descriptor instead.
 func (*GetNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetNetworkResponse) GetNetwork() *v1.Network {
@@ -4884,7 +4948,7 @@ type RemoveNetworkRequest struct {
 
 func (x *RemoveNetworkRequest) Reset() {
 	*x = RemoveNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +4960,7 @@ func (x *RemoveNetworkRequest) String() string {
 func (*RemoveNetworkRequest) ProtoMessage() {}
 
 func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +4973,7 @@ func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RemoveNetworkRequest) GetRequestId() []byte {
@@ -4935,7 +4999,7 @@ type RemoveNetworkResponse struct {
 
 func (x *RemoveNetworkResponse) Reset() {
 	*x = RemoveNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4947,7 +5011,7 @@ func (x *RemoveNetworkResponse) String() string {
 func (*RemoveNetworkResponse) ProtoMessage() {}
 
 func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4960,7 +5024,7 @@ func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RemoveNetworkResponse) GetId() []byte {
@@ -4982,7 +5046,7 @@ type CreateSecretRequest struct {
 
 func (x *CreateSecretRequest) Reset() {
 	*x = CreateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5058,7 @@ func (x *CreateSecretRequest) String() string {
 func (*CreateSecretRequest) ProtoMessage() {}
 
 func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5071,7 @@ func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretRequest.ProtoReflect.Descriptor instead.
 func (*CreateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateSecretRequest) GetRequestId() []byte {
@@ -5040,7 +5104,7 @@ type CreateSecretResponse struct {
 
 func (x *CreateSecretResponse) Reset() {
 	*x = CreateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5052,7 +5116,7 @@ func (x *CreateSecretResponse) String() string {
 func (*CreateSecretResponse) ProtoMessage() {}
 
 func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5065,7 +5129,7 @@ func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretResponse.ProtoReflect.Descriptor instead.
 func (*CreateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateSecretResponse) GetId() []byte {
@@ -5085,7 +5149,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5097,7 +5161,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5110,7 +5174,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListSecretsRequest) GetFilter() *Filter {
@@ -5141,7 +5205,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5217,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5230,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*v1.File {
@@ -5199,7 +5263,7 @@ type GetSecretRequest struct {
 
 func (x *GetSecretRequest) Reset() {
 	*x = GetSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5211,7 +5275,7 @@ func (x *GetSecretRequest) String() string {
 func (*GetSecretRequest) ProtoMessage() {}
 
 func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5224,7 +5288,7 @@ func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetSecretRequest) GetRef() string {
@@ -5245,7 +5309,7 @@ type GetSecretResponse struct {
 
 func (x *GetSecretResponse) Reset() {
 	*x = GetSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5257,7 +5321,7 @@ func (x *GetSecretResponse) String() string {
 func (*GetSecretResponse) ProtoMessage() {}
 
 func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5270,7 +5334,7 @@ func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetSecretResponse) GetSecret() *v1.File {
@@ -5303,7 +5367,7 @@ type UpdateSecretRequest struct {
 
 func (x *UpdateSecretRequest) Reset() {
 	*x = UpdateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5315,7 +5379,7 @@ func (x *UpdateSecretRequest) String() string {
 func (*UpdateSecretRequest) ProtoMessage() {}
 
 func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5328,7 +5392,7 @@ func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *UpdateSecretRequest) GetRequestId() []byte {
@@ -5375,7 +5439,7 @@ type UpdateSecretResponse struct {
 
 func (x *UpdateSecretResponse) Reset() {
 	*x = UpdateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5451,7 @@ func (x *UpdateSecretResponse) String() string {
 func (*UpdateSecretResponse) ProtoMessage() {}
 
 func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5464,7 @@ func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretResponse.ProtoReflect.Descriptor instead.
 func (*UpdateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *UpdateSecretResponse) GetId() []byte {
@@ -5420,7 +5484,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5496,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5509,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RemoveSecretRequest) GetRequestId() []byte {
@@ -5473,7 +5537,7 @@ type RemoveSecretResponse struct {
 
 func (x *RemoveSecretResponse) Reset() {
 	*x = RemoveSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5485,7 +5549,7 @@ func (x *RemoveSecretResponse) String() string {
 func (*RemoveSecretResponse) ProtoMessage() {}
 
 func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5498,7 +5562,7 @@ func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretResponse.ProtoReflect.Descriptor instead.
 func (*RemoveSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RemoveSecretResponse) GetId() []byte {
@@ -5527,7 +5591,7 @@ type CreateConfigRequest struct {
 
 func (x *CreateConfigRequest) Reset() {
 	*x = CreateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5539,7 +5603,7 @@ func (x *CreateConfigRequest) String() string {
 func (*CreateConfigRequest) ProtoMessage() {}
 
 func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5552,7 +5616,7 @@ func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigRequest.ProtoReflect.Descriptor instead.
 func (*CreateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CreateConfigRequest) GetRequestId() []byte {
@@ -5585,7 +5649,7 @@ type CreateConfigResponse struct {
 
 func (x *CreateConfigResponse) Reset() {
 	*x = CreateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5597,7 +5661,7 @@ func (x *CreateConfigResponse) String() string {
 func (*CreateConfigResponse) ProtoMessage() {}
 
 func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5610,7 +5674,7 @@ func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigResponse.ProtoReflect.Descriptor instead.
 func (*CreateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CreateConfigResponse) GetId() []byte {
@@ -5630,7 +5694,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5642,7 +5706,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5655,7 +5719,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListConfigsRequest) GetFilter() *Filter {
@@ -5686,7 +5750,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5698,7 +5762,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5711,7 +5775,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*v1.File {
@@ -5744,7 +5808,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5756,7 +5820,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5769,7 +5833,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetConfigRequest) GetRef() string {
@@ -5790,7 +5854,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5802,7 +5866,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5815,7 +5879,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetConfigResponse) GetConfig() *v1.File {
@@ -5846,7 +5910,7 @@ type UpdateConfigRequest struct {
 
 func (x *UpdateConfigRequest) Reset() {
 	*x = UpdateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5858,7 +5922,7 @@ func (x *UpdateConfigRequest) String() string {
 func (*UpdateConfigRequest) ProtoMessage() {}
 
 func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5871,7 +5935,7 @@ func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigRequest.ProtoReflect.Descriptor instead.
 func (*UpdateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *UpdateConfigRequest) GetRequestId() []byte {
@@ -5911,7 +5975,7 @@ type UpdateConfigResponse struct {
 
 func (x *UpdateConfigResponse) Reset() {
 	*x = UpdateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +5987,7 @@ func (x *UpdateConfigResponse) String() string {
 func (*UpdateConfigResponse) ProtoMessage() {}
 
 func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6000,7 @@ func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigResponse.ProtoReflect.Descriptor instead.
 func (*UpdateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *UpdateConfigResponse) GetId() []byte {
@@ -5956,7 +6020,7 @@ type RemoveConfigRequest struct {
 
 func (x *RemoveConfigRequest) Reset() {
 	*x = RemoveConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6032,7 @@ func (x *RemoveConfigRequest) String() string {
 func (*RemoveConfigRequest) ProtoMessage() {}
 
 func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6045,7 @@ func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RemoveConfigRequest) GetRequestId() []byte {
@@ -6009,7 +6073,7 @@ type RemoveConfigResponse struct {
 
 func (x *RemoveConfigResponse) Reset() {
 	*x = RemoveConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6021,7 +6085,7 @@ func (x *RemoveConfigResponse) String() string {
 func (*RemoveConfigResponse) ProtoMessage() {}
 
 func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6034,7 +6098,7 @@ func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RemoveConfigResponse) GetId() []byte {
@@ -6068,7 +6132,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6080,7 +6144,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6157,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -6137,7 +6201,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6149,7 +6213,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6162,7 +6226,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -6213,7 +6277,7 @@ type TaskView struct {
 
 func (x *TaskView) Reset() {
 	*x = TaskView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6225,7 +6289,7 @@ func (x *TaskView) String() string {
 func (*TaskView) ProtoMessage() {}
 
 func (x *TaskView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6238,7 +6302,7 @@ func (x *TaskView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskView.ProtoReflect.Descriptor instead.
 func (*TaskView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *TaskView) GetTask() *v1.Task {
@@ -6339,7 +6403,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6351,7 +6415,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6364,7 +6428,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListTasksRequest) GetFilter() *Filter {
@@ -6408,7 +6472,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +6484,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +6497,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskView {
@@ -6470,7 +6534,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6482,7 +6546,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6495,7 +6559,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -6529,7 +6593,7 @@ type WatchServiceStatusRequest struct {
 
 func (x *WatchServiceStatusRequest) Reset() {
 	*x = WatchServiceStatusRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6541,7 +6605,7 @@ func (x *WatchServiceStatusRequest) String() string {
 func (*WatchServiceStatusRequest) ProtoMessage() {}
 
 func (x *WatchServiceStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6554,7 +6618,7 @@ func (x *WatchServiceStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceStatusRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceStatusRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *WatchServiceStatusRequest) GetServices() [][]byte {
@@ -6580,7 +6644,7 @@ type WatchServiceStatusResponse struct {
 
 func (x *WatchServiceStatusResponse) Reset() {
 	*x = WatchServiceStatusResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6592,7 +6656,7 @@ func (x *WatchServiceStatusResponse) String() string {
 func (*WatchServiceStatusResponse) ProtoMessage() {}
 
 func (x *WatchServiceStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6605,7 +6669,7 @@ func (x *WatchServiceStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceStatusResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceStatusResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WatchServiceStatusResponse) GetId() []byte {
@@ -6662,7 +6726,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +6738,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +6751,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -6762,7 +6826,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6774,7 +6838,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6787,7 +6851,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -6839,7 +6903,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6851,7 +6915,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6864,7 +6928,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -6928,7 +6992,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7004,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7017,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -7016,7 +7080,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7092,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7105,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Event) GetType() string {
@@ -7110,7 +7174,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7186,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7199,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -7182,7 +7246,7 @@ type LoginResponse struct {
 
 func (x *LoginResponse) Reset() {
 	*x = LoginResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7194,7 +7258,7 @@ func (x *LoginResponse) String() string {
 func (*LoginResponse) ProtoMessage() {}
 
 func (x *LoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7207,7 +7271,7 @@ func (x *LoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
 func (*LoginResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *LoginResponse) GetIssued() *IssuedUser {
@@ -7236,7 +7300,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7248,7 +7312,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7261,7 +7325,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -7322,7 +7386,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7334,7 +7398,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7347,7 +7411,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -7366,7 +7430,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7378,7 +7442,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +7455,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -7414,7 +7478,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7426,7 +7490,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7503,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -7472,7 +7536,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7484,7 +7548,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7497,7 +7561,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -7516,7 +7580,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7592,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7605,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -7561,7 +7625,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7573,7 +7637,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7586,7 +7650,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -7612,7 +7676,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7624,7 +7688,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7637,7 +7701,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -7660,7 +7724,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7672,7 +7736,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7685,7 +7749,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -7725,7 +7789,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7737,7 +7801,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7750,7 +7814,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7770,7 +7834,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7782,7 +7846,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7795,7 +7859,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7821,7 +7885,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7833,7 +7897,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7846,7 +7910,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7868,7 +7932,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +7944,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +7957,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7919,7 +7983,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7931,7 +7995,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7944,7 +8008,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7962,7 +8026,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7974,7 +8038,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7987,7 +8051,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 type ListManagersResponse struct {
@@ -8001,7 +8065,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8013,7 +8077,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8026,7 +8090,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -8067,7 +8131,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8079,7 +8143,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8092,7 +8156,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -8186,7 +8250,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8198,7 +8262,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8211,7 +8275,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -8244,7 +8308,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8256,7 +8320,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8269,7 +8333,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -8293,7 +8357,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8305,7 +8369,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8318,7 +8382,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -8352,7 +8416,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8364,7 +8428,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8377,7 +8441,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -8398,7 +8462,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8410,7 +8474,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8423,7 +8487,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -8450,7 +8514,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8526,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8539,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -8501,7 +8565,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8513,7 +8577,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8526,7 +8590,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -8546,7 +8610,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8558,7 +8622,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8571,7 +8635,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -8599,7 +8663,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8611,7 +8675,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8624,7 +8688,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -8651,7 +8715,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8727,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8740,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -8704,7 +8768,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8716,7 +8780,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8729,7 +8793,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8754,7 +8818,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8766,7 +8830,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8779,7 +8843,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8799,7 +8863,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8811,7 +8875,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8824,7 +8888,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8867,7 +8931,7 @@ type UnsavedUnlockKey struct {
 
 func (x *UnsavedUnlockKey) Reset() {
 	*x = UnsavedUnlockKey{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8879,7 +8943,7 @@ func (x *UnsavedUnlockKey) String() string {
 func (*UnsavedUnlockKey) ProtoMessage() {}
 
 func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8892,7 +8956,7 @@ func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsavedUnlockKey.ProtoReflect.Descriptor instead.
 func (*UnsavedUnlockKey) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *UnsavedUnlockKey) GetManager() string {
@@ -8924,7 +8988,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8936,7 +9000,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8949,7 +9013,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8990,7 +9054,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9066,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9079,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -9043,7 +9107,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9055,7 +9119,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9068,7 +9132,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -9093,7 +9157,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9105,7 +9169,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9118,7 +9182,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 type ReadAuditRequest struct {
@@ -9143,7 +9207,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9155,7 +9219,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9168,7 +9232,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -9239,7 +9303,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9251,7 +9315,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9264,7 +9328,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -9314,7 +9378,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9326,7 +9390,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9339,7 +9403,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -9383,7 +9447,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9395,7 +9459,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9408,7 +9472,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -9452,7 +9516,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9464,7 +9528,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[148]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9477,7 +9541,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -9532,7 +9596,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9544,7 +9608,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[149]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9557,7 +9621,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9585,7 +9649,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9661,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9674,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9727,7 +9791,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9739,7 +9803,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9752,7 +9816,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9786,7 +9850,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[152]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9798,7 +9862,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[152]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9811,7 +9875,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{152}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9840,7 +9904,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[153]
+	mi := &file_skep_control_v1_control_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9852,7 +9916,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[153]
+	mi := &file_skep_control_v1_control_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9865,7 +9929,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{153}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -10187,7 +10251,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xde\x05\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x99\x06\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -10205,7 +10269,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\vmount_fault\x18\r \x01(\v2\x1b.skep.control.v1.MountFaultR\n" +
 	"mountFault\x12M\n" +
 	"\x11unconfirmed_nodes\x18\x0e \x03(\v2 .skep.control.v1.UnconfirmedNodeR\x10unconfirmedNodes\x126\n" +
-	"\x06status\x18\x0f \x01(\v2\x1e.skep.control.v1.ServiceStatusR\x06status\"9\n" +
+	"\x06status\x18\x0f \x01(\v2\x1e.skep.control.v1.ServiceStatusR\x06status\x129\n" +
+	"\brollback\x18\x10 \x01(\v2\x1d.skep.control.v1.RollbackViewR\brollback\"e\n" +
+	"\fRollbackView\x127\n" +
+	"\btemplate\x18\x01 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12\x1c\n" +
+	"\trotations\x18\x02 \x03(\tR\trotations\"9\n" +
 	"\x0fUnconfirmedNode\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04down\x18\x02 \x01(\bR\x04down\"Z\n" +
@@ -10914,7 +10982,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 158)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 159)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10973,637 +11041,640 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*NetworkRef)(nil),                      // 54: skep.control.v1.NetworkRef
 	(*CreateServiceResponse)(nil),           // 55: skep.control.v1.CreateServiceResponse
 	(*ServiceView)(nil),                     // 56: skep.control.v1.ServiceView
-	(*UnconfirmedNode)(nil),                 // 57: skep.control.v1.UnconfirmedNode
-	(*MountFault)(nil),                      // 58: skep.control.v1.MountFault
-	(*NetworkSummary)(nil),                  // 59: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),             // 60: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),            // 61: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),               // 62: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),              // 63: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),            // 64: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),           // 65: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),            // 66: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),           // 67: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),            // 68: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),           // 69: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),             // 70: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),            // 71: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),               // 72: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),              // 73: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),            // 74: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),           // 75: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),             // 76: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),            // 77: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),              // 78: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),             // 79: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),                // 80: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),               // 81: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),             // 82: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),            // 83: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),             // 84: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),            // 85: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),             // 86: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),            // 87: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),              // 88: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),             // 89: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),                // 90: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),               // 91: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),             // 92: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),            // 93: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),             // 94: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),            // 95: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),             // 96: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),            // 97: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                        // 98: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),                // 99: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 100: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),             // 101: skep.control.v1.WatchServiceRequest
-	(*WatchServiceStatusRequest)(nil),       // 102: skep.control.v1.WatchServiceStatusRequest
-	(*WatchServiceStatusResponse)(nil),      // 103: skep.control.v1.WatchServiceStatusResponse
-	(*WatchServiceResponse)(nil),            // 104: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),              // 105: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                     // 106: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),             // 107: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                           // 108: skep.control.v1.Event
-	(*IssuedUser)(nil),                      // 109: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                   // 110: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),               // 111: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),              // 112: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),                // 113: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 114: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),                  // 115: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),                 // 116: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),               // 117: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),              // 118: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),              // 119: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),             // 120: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),                // 121: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),               // 122: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),     // 123: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil),    // 124: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),             // 125: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),            // 126: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),              // 127: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),             // 128: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),               // 129: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),              // 130: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),                 // 131: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),                // 132: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),              // 133: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),             // 134: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),               // 135: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),              // 136: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),               // 137: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),              // 138: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),             // 139: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),            // 140: skep.control.v1.GetUnlockKeyResponse
-	(*UnsavedUnlockKey)(nil),                // 141: skep.control.v1.UnsavedUnlockKey
-	(*RotateUnlockKeyRequest)(nil),          // 142: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 143: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 144: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 145: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 146: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 147: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 148: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 149: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 150: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 151: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 152: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 153: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 154: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 155: skep.control.v1.TrialRefusal
-	nil,                                     // 156: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 157: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 158: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 159: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 160: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 161: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 162: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 163: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 164: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 165: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 166: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 167: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 168: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 169: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 170: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 171: skep.model.v1.Node
-	(v1.Membership)(0),                      // 172: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 173: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 174: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 175: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 176: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 177: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 178: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 179: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 180: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 181: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 182: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 183: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 184: skep.model.v1.ServiceNames
-	(*ServiceStatus)(nil),                   // 185: skep.control.v1.ServiceStatus
-	(*v1.NetworkSpec)(nil),                  // 186: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 187: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 188: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 189: skep.model.v1.File
-	(*FileUser)(nil),                        // 190: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 191: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 192: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 193: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 194: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 195: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 196: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 197: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 198: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 199: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 200: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 201: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 202: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 203: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 204: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 205: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 206: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 207: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 208: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 209: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 210: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 211: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 212: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 213: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 214: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 215: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 216: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 217: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 218: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 219: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 220: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 221: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 222: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 223: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 224: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 225: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 226: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 227: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 228: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 229: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 230: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 231: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 232: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 233: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 234: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 235: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 236: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 237: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 238: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 239: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 240: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 241: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 242: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 243: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 244: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 245: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 246: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 247: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 248: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 249: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 250: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 251: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 252: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 253: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 254: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 255: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 256: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 257: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 258: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 259: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 260: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 261: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 262: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 263: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 264: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 265: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 266: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 267: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 268: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 269: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 270: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 271: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 272: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 273: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 274: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 275: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 276: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 277: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 278: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 279: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 280: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 281: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 282: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 283: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 284: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 285: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 286: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 287: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 288: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 289: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 290: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 291: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 292: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 293: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 294: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 295: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 296: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 297: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 298: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 299: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 300: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 301: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 302: skep.control.v1.RemoveLoginRuleResponse
+	(*RollbackView)(nil),                    // 57: skep.control.v1.RollbackView
+	(*UnconfirmedNode)(nil),                 // 58: skep.control.v1.UnconfirmedNode
+	(*MountFault)(nil),                      // 59: skep.control.v1.MountFault
+	(*NetworkSummary)(nil),                  // 60: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),             // 61: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),            // 62: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),               // 63: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),              // 64: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),            // 65: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),           // 66: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),            // 67: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),           // 68: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),            // 69: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),           // 70: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),             // 71: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),            // 72: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),               // 73: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),              // 74: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),            // 75: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),           // 76: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),             // 77: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),            // 78: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),              // 79: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),             // 80: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),                // 81: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),               // 82: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),             // 83: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),            // 84: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),             // 85: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),            // 86: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),             // 87: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),            // 88: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),              // 89: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),             // 90: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),                // 91: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 92: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),             // 93: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),            // 94: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),             // 95: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),            // 96: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),             // 97: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),            // 98: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                        // 99: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),                // 100: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 101: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),             // 102: skep.control.v1.WatchServiceRequest
+	(*WatchServiceStatusRequest)(nil),       // 103: skep.control.v1.WatchServiceStatusRequest
+	(*WatchServiceStatusResponse)(nil),      // 104: skep.control.v1.WatchServiceStatusResponse
+	(*WatchServiceResponse)(nil),            // 105: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 106: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 107: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 108: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 109: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 110: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 111: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 112: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 113: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 114: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 115: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 116: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 117: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 118: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 119: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 120: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 121: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 122: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 123: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 124: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 125: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 126: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 127: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 128: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 129: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 130: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 131: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 132: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 133: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 134: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 135: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 136: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 137: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 138: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 139: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 140: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 141: skep.control.v1.GetUnlockKeyResponse
+	(*UnsavedUnlockKey)(nil),                // 142: skep.control.v1.UnsavedUnlockKey
+	(*RotateUnlockKeyRequest)(nil),          // 143: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 144: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 145: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 146: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 147: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 148: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 149: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 150: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 151: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 152: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 153: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 154: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 155: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 156: skep.control.v1.TrialRefusal
+	nil,                                     // 157: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 158: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 159: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 160: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 161: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 162: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 163: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 164: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 165: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 166: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 167: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 168: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 169: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 170: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 171: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 172: skep.model.v1.Node
+	(v1.Membership)(0),                      // 173: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 174: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 175: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 176: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 177: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 178: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 179: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 180: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 181: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 182: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 183: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 184: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 185: skep.model.v1.ServiceNames
+	(*ServiceStatus)(nil),                   // 186: skep.control.v1.ServiceStatus
+	(*v1.NetworkSpec)(nil),                  // 187: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 188: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 189: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 190: skep.model.v1.File
+	(*FileUser)(nil),                        // 191: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 192: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 193: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 194: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 195: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 196: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 197: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 198: skep.model.v1.JoinToken
+	(*TrialVersion)(nil),                    // 199: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 200: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 201: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 202: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 203: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 204: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 205: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 206: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 207: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 208: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 209: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 210: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 211: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 212: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 213: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 214: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 215: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 216: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 217: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 218: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 219: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 220: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 221: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 222: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 223: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 224: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 225: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 226: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 227: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 228: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 229: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 230: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 231: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 232: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 233: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 234: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 235: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 236: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 237: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 238: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 239: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 240: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 241: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 242: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 243: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 244: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 245: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 246: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 247: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 248: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 249: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 250: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 251: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 252: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 253: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 254: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 255: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 256: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 257: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 258: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 259: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 260: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 261: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 262: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 263: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 264: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 265: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 266: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 267: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 268: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 269: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 270: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 271: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 272: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 273: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 274: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 275: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 276: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 277: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 278: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 279: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 280: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 281: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 282: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 283: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 284: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 285: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 286: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 287: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 288: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 289: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 290: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 291: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 292: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 293: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 294: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 295: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 296: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 297: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 298: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 299: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 300: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 301: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 302: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 303: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	160, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	161, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	162, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	163, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	161, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	162, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	163, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	164, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	164, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	163, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	165, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	163, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	166, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	165, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	164, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	166, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	164, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	167, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	163, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	164, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	167, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	168, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	168, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	166, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	169, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	167, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	170, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	170, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	171, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	169, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	167, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	170, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	168, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	171, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	171, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	172, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	170, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	172, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	173, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	171, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	173, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	174, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	174, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	175, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	175, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	176, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	176, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	156, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	170, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	177, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	157, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	177, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	157, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	171, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	178, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	158, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	177, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	178, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	64,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	65,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	178, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	179, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	180, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	181, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	179, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	180, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	181, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	182, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
 	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
 	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
-	179, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
-	180, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
-	182, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	180, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	180, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	59,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	183, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	184, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	58,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
-	57,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
-	185, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
-	30,  // 70: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 71: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	56,  // 72: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	56,  // 73: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	179, // 74: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	180, // 75: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	181, // 76: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	54,  // 77: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	52,  // 78: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	186, // 79: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 80: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 81: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	187, // 82: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	187, // 83: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	188, // 84: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 85: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 86: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	189, // 87: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	190, // 88: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	189, // 89: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	190, // 90: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	188, // 91: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	188, // 92: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 93: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 94: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	189, // 95: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	190, // 96: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	189, // 97: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	190, // 98: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	188, // 99: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	181, // 100: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	191, // 101: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	192, // 102: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	180, // 103: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 104: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 105: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	98,  // 106: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 107: skep.control.v1.WatchServiceStatusResponse.service:type_name -> skep.control.v1.ServiceView
-	98,  // 108: skep.control.v1.WatchServiceStatusResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 109: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	98,  // 110: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	106, // 111: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	108, // 112: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	158, // 113: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	193, // 114: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	194, // 115: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	109, // 116: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	195, // 117: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	196, // 118: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	109, // 119: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 120: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	193, // 121: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	193, // 122: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	109, // 123: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	109, // 124: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	109, // 125: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	194, // 126: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	170, // 127: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	159, // 128: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	197, // 129: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 130: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	197, // 131: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	197, // 132: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	141, // 133: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 134: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	147, // 135: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	149, // 136: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	150, // 137: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	152, // 138: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	68,  // 139: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	153, // 140: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 141: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	64,  // 142: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	66,  // 143: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	198, // 144: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	199, // 145: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	188, // 146: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	155, // 147: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 148: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 149: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 150: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 151: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 152: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 153: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 154: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 155: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 156: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 157: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 158: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 159: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 160: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	60,  // 161: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	62,  // 162: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	64,  // 163: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	200, // 164: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	201, // 165: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 166: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	151, // 167: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	66,  // 168: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	202, // 169: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	203, // 170: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	68,  // 171: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	70,  // 172: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	72,  // 173: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	74,  // 174: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	76,  // 175: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	78,  // 176: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	80,  // 177: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	82,  // 178: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	204, // 179: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	205, // 180: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	84,  // 181: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	206, // 182: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 183: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	207, // 184: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	208, // 185: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	209, // 186: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	210, // 187: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	211, // 188: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	212, // 189: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	213, // 190: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 191: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	214, // 192: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	215, // 193: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	216, // 194: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	217, // 195: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	86,  // 196: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	88,  // 197: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	90,  // 198: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	92,  // 199: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	218, // 200: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	94,  // 201: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	219, // 202: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	220, // 203: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	96,  // 204: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	221, // 205: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	222, // 206: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	223, // 207: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	224, // 208: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	225, // 209: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	99,  // 210: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	226, // 211: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	227, // 212: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	228, // 213: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	229, // 214: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	230, // 215: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	231, // 216: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	232, // 217: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	233, // 218: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	101, // 219: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	102, // 220: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
-	234, // 221: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	111, // 222: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	113, // 223: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	115, // 224: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	117, // 225: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	119, // 226: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	121, // 227: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	123, // 228: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	125, // 229: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	127, // 230: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	129, // 231: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	131, // 232: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	133, // 233: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	135, // 234: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	137, // 235: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	105, // 236: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	139, // 237: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	142, // 238: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	144, // 239: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	146, // 240: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 241: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 242: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 243: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 244: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 245: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	235, // 246: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	236, // 247: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	237, // 248: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	238, // 249: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	239, // 250: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	240, // 251: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	241, // 252: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	242, // 253: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	243, // 254: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	244, // 255: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	245, // 256: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	246, // 257: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	247, // 258: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	248, // 259: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	249, // 260: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	250, // 261: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	251, // 262: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 263: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 264: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 265: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 266: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 267: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 268: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 269: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 270: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 271: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 272: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 273: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 274: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 275: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	61,  // 276: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	63,  // 277: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	65,  // 278: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	252, // 279: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	253, // 280: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 281: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	154, // 282: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	67,  // 283: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	254, // 284: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	255, // 285: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	69,  // 286: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	71,  // 287: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	73,  // 288: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	75,  // 289: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	77,  // 290: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	79,  // 291: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	81,  // 292: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	83,  // 293: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	256, // 294: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	257, // 295: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	85,  // 296: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	258, // 297: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 298: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	259, // 299: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	260, // 300: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	261, // 301: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	262, // 302: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	263, // 303: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	264, // 304: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	265, // 305: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 306: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	266, // 307: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	267, // 308: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	268, // 309: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	269, // 310: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	87,  // 311: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	89,  // 312: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	91,  // 313: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	93,  // 314: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	270, // 315: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	95,  // 316: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	271, // 317: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	272, // 318: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	97,  // 319: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	273, // 320: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	274, // 321: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	275, // 322: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	276, // 323: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	277, // 324: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	100, // 325: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	278, // 326: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	279, // 327: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	280, // 328: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	281, // 329: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	282, // 330: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	283, // 331: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	284, // 332: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	285, // 333: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	104, // 334: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	103, // 335: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
-	286, // 336: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	112, // 337: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	114, // 338: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	116, // 339: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	118, // 340: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	120, // 341: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	122, // 342: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	124, // 343: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	126, // 344: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	128, // 345: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	130, // 346: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	132, // 347: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	134, // 348: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	136, // 349: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	138, // 350: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	107, // 351: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	140, // 352: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	143, // 353: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	145, // 354: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	148, // 355: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 356: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 357: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 358: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 359: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 360: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	287, // 361: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	288, // 362: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	289, // 363: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	290, // 364: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	291, // 365: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	292, // 366: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	293, // 367: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	110, // 368: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	294, // 369: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	295, // 370: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	296, // 371: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	297, // 372: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	298, // 373: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	299, // 374: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	300, // 375: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	301, // 376: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	302, // 377: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	263, // [263:378] is the sub-list for method output_type
-	148, // [148:263] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	180, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	181, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	183, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	181, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	181, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	60,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	184, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	185, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	59,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
+	58,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
+	186, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
+	57,  // 70: skep.control.v1.ServiceView.rollback:type_name -> skep.control.v1.RollbackView
+	181, // 71: skep.control.v1.RollbackView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 72: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 73: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	56,  // 74: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	56,  // 75: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	180, // 76: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	181, // 77: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	182, // 78: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 79: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	52,  // 80: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	187, // 81: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 82: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 83: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	188, // 84: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	188, // 85: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	189, // 86: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 87: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 88: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	190, // 89: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	191, // 90: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	190, // 91: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	191, // 92: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	189, // 93: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	189, // 94: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 95: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 96: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	190, // 97: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	191, // 98: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	190, // 99: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	191, // 100: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	189, // 101: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	182, // 102: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	192, // 103: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	193, // 104: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	181, // 105: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 106: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 107: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	99,  // 108: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 109: skep.control.v1.WatchServiceStatusResponse.service:type_name -> skep.control.v1.ServiceView
+	99,  // 110: skep.control.v1.WatchServiceStatusResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 111: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	99,  // 112: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	107, // 113: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	109, // 114: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	159, // 115: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	194, // 116: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	195, // 117: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	110, // 118: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	196, // 119: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	197, // 120: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	110, // 121: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 122: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	194, // 123: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	194, // 124: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	110, // 125: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	110, // 126: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	110, // 127: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	195, // 128: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	171, // 129: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	160, // 130: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	198, // 131: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 132: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	198, // 133: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	198, // 134: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	142, // 135: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 136: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	148, // 137: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	150, // 138: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	151, // 139: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	153, // 140: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	69,  // 141: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	154, // 142: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 143: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	65,  // 144: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	67,  // 145: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	199, // 146: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	200, // 147: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	189, // 148: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	156, // 149: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 150: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 151: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 152: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 153: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 154: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 155: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 156: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 157: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 158: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 159: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 160: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 161: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 162: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	61,  // 163: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	63,  // 164: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	65,  // 165: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	201, // 166: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	202, // 167: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 168: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	152, // 169: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	67,  // 170: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	203, // 171: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	204, // 172: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	69,  // 173: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	71,  // 174: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	73,  // 175: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	75,  // 176: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	77,  // 177: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	79,  // 178: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	81,  // 179: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	83,  // 180: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	205, // 181: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	206, // 182: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	85,  // 183: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	207, // 184: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 185: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	208, // 186: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	209, // 187: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	210, // 188: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	211, // 189: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	212, // 190: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	213, // 191: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	214, // 192: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 193: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	215, // 194: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	216, // 195: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	217, // 196: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	218, // 197: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	87,  // 198: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	89,  // 199: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	91,  // 200: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	93,  // 201: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	219, // 202: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	95,  // 203: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	220, // 204: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	221, // 205: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	97,  // 206: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	222, // 207: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	223, // 208: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	224, // 209: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	225, // 210: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	226, // 211: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	100, // 212: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	227, // 213: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	228, // 214: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	229, // 215: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	230, // 216: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	231, // 217: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	232, // 218: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	233, // 219: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	234, // 220: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	102, // 221: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	103, // 222: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
+	235, // 223: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	112, // 224: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	114, // 225: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	116, // 226: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	118, // 227: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	120, // 228: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	122, // 229: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	124, // 230: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	126, // 231: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	128, // 232: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	130, // 233: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	132, // 234: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	134, // 235: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	136, // 236: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	138, // 237: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	106, // 238: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	140, // 239: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	143, // 240: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	145, // 241: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	147, // 242: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 243: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 244: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 245: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 246: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 247: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	236, // 248: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	237, // 249: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	238, // 250: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	239, // 251: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	240, // 252: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	241, // 253: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	242, // 254: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	243, // 255: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	244, // 256: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	245, // 257: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	246, // 258: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	247, // 259: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	248, // 260: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	249, // 261: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	250, // 262: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	251, // 263: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	252, // 264: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 265: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 266: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 267: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 268: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 269: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 270: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 271: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 272: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 273: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 274: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 275: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 276: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 277: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	62,  // 278: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	64,  // 279: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	66,  // 280: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	253, // 281: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	254, // 282: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 283: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	155, // 284: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	68,  // 285: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	255, // 286: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	256, // 287: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	70,  // 288: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	72,  // 289: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	74,  // 290: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	76,  // 291: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	78,  // 292: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	80,  // 293: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	82,  // 294: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	84,  // 295: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	257, // 296: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	258, // 297: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	86,  // 298: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	259, // 299: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 300: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	260, // 301: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	261, // 302: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	262, // 303: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	263, // 304: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	264, // 305: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	265, // 306: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	266, // 307: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 308: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	267, // 309: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	268, // 310: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	269, // 311: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	270, // 312: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	88,  // 313: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	90,  // 314: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	92,  // 315: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	94,  // 316: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	271, // 317: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	96,  // 318: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	272, // 319: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	273, // 320: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	98,  // 321: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	274, // 322: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	275, // 323: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	276, // 324: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	277, // 325: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	278, // 326: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	101, // 327: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	279, // 328: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	280, // 329: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	281, // 330: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	282, // 331: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	283, // 332: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	284, // 333: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	285, // 334: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	286, // 335: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	105, // 336: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	104, // 337: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
+	287, // 338: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	113, // 339: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	115, // 340: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	117, // 341: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	119, // 342: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	121, // 343: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	123, // 344: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	125, // 345: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	127, // 346: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	129, // 347: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	131, // 348: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	133, // 349: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	135, // 350: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	137, // 351: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	139, // 352: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	108, // 353: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	141, // 354: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	144, // 355: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	146, // 356: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	149, // 357: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 358: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 359: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 360: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 361: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 362: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	288, // 363: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	289, // 364: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	290, // 365: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	291, // 366: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	292, // 367: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	293, // 368: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	294, // 369: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	111, // 370: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	295, // 371: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	296, // 372: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	297, // 373: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	298, // 374: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	299, // 375: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	300, // 376: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	301, // 377: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	302, // 378: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	303, // 379: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	265, // [265:380] is the sub-list for method output_type
+	150, // [150:265] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11635,8 +11706,8 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[103].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[150].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[104].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[151].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11650,7 +11721,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   158,
+			NumMessages:   159,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
