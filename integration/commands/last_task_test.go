@@ -53,3 +53,19 @@ func TestAMistypedConstraintKeepsAGlobalTask(t *testing.T) {
 		s.Await("one task", func() bool { return s.View("s_app").GetStatus().GetActive() == 1 })
 	})
 }
+
+func TestAnUpdateToAProgramOnLoopbackKeepsATaskThatClientsReach(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{"--replicas 3", "--replicas 2 --update-order start-first", global} {
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			with(flags + " --network isolated --publish 8080:80")(s)
+			s.Want(update+"--args loopback s_app", 1, "update paused", "listens on a published port only on loopback")
+			time.Sleep(time.Minute)
+			if got := s.View("s_app").GetStatus(); got.GetOutdated() == 0 {
+				t.Errorf("%s: got %v, want a task of the former version", flags, got)
+			}
+			s.Ctl("service rollback s_app")
+			s.Ctl("service update --timeout 3m --args init s_app")
+		})
+	}
+}

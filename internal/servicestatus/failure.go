@@ -70,6 +70,8 @@ func (j *judge) errorOf(t *slot.Task) string {
 	switch {
 	case text != "":
 		return strings.Join(strings.Fields(text), " ")
+	case t.OnLoopback && !t.Ended():
+		return "let the program listen on all addresses"
 	case t.Observed == taskstate.Complete:
 		return "its program has ended"
 	}

@@ -22,8 +22,6 @@ const Patience = 4 * time.Second
 
 // A running task without a probe that listens only on loopback is not ready during these times. After them, its service has failed.
 const (
-	// loopbackGrace counts from the start of the task. Some images listen on loopback while they initialize.
-	loopbackGrace = 30 * time.Second
 	// portChangeGrace counts from the last change of the service. If that has removed the port, the agent must first report again.
 	portChangeGrace = 3 * time.Second
 )
@@ -232,7 +230,7 @@ func (j *judge) readLoopback(s *slotState) {
 	cause := func() string { return containerspec.DescribeOnlyLoopback(ports) }
 	j.OnLoopback++
 	j.blame(OnlyLoopback, cause)
-	graceEnd := max(t.RanAt+int64(loopbackGrace), j.Service.GetMeta().GetUpdatedAt()+int64(portChangeGrace))
+	graceEnd := max(t.RanAt+int64(slot.LoopbackGrace), j.Service.GetMeta().GetUpdatedAt()+int64(portChangeGrace))
 	switch {
 	case s.outdated, template.GetContainer().GetHealth().GetProbe().GetAllowLoopback():
 	case !containerspec.HasProbe(template) && j.Now < graceEnd:

@@ -2,6 +2,7 @@ package slot
 
 import (
 	"math"
+	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -108,6 +109,9 @@ func (t *Task) Available() bool { return t.Runs() && taskstate.Available(t.Obser
 func (t *Task) Withdrawn() bool {
 	return t.Live() && taskstate.Withdrawn(t.Observed, t.Readiness) && !t.ProgramEnded
 }
+
+// LoopbackGrace is the time from its start for which a task without a probe may listen only on loopback, as some images do while they initialize.
+const LoopbackGrace = 30 * time.Second
 
 // FailsCheck reports whether t is withdrawn, or was when a manager asked it to stop.
 func (t *Task) FailsCheck() bool {

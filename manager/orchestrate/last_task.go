@@ -65,7 +65,7 @@ func (s *plannedSlot) lacksRoomToOverlap() bool {
 // triesSuccessor reports whether the last available task stays beside its running successor, and sets the wake time. A new revision
 // must first run for the monitoring time, because a program without a health check is available until it crashes.
 func (p *planner) triesSuccessor(s *plannedSlot) bool {
-	return s.overlaps && s.Successor.Revision != s.Incumbent.Revision && p.monitors(s.Successor.RanAt)
+	return s.overlaps && s.Successor.Revision != s.Incumbent.Revision && (p.monitors(s.Successor.RanAt) || p.closesPort(s.Successor))
 }
 
 // awaitsProof reports whether t stays although other tasks are available, because these have a target revision that has not run for

@@ -72,6 +72,8 @@ type Situation struct {
 	Clock time.Time
 	// MeantToServe is true if the target revision has a port or a health check.
 	MeantToServe bool
+	// WatchesListeners is true if the target revision has a published TCP port and no probe. A task with a probe fails its check instead.
+	WatchesListeners bool
 }
 
 // A Node is the state of one member of the cluster.

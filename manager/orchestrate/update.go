@@ -2,8 +2,10 @@ package orchestrate
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -29,12 +31,20 @@ func (p *planner) failed(t *Task) bool {
 		p.MeantToServe || p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
-// firstFailure returns the first monitored incumbent among tasks that has failed or fails its check, else the first such successor,
+// closesPort reports whether t has the target revision and listens on a published port only on loopback, while a task of another
+// revision still serves that port.
+func (p *planner) closesPort(t *Task) bool {
+	return p.WatchesListeners && t.OnLoopback && t.Available() && t.Revision == p.svc.GetTarget() && slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool {
+		return p.counts(s.Incumbent) && s.Incumbent.Revision != t.Revision && !s.Incumbent.OnLoopback
+	})
+}
+
+// firstFailure returns the first monitored incumbent among tasks that has failed, fails its check or stays on loopback, else the first such successor,
 // or nil.
 func (p *planner) firstFailure(tasks []Task) (first *Task) {
 	for i := range tasks {
 		t := &tasks[i]
-		if (p.failed(t) || t.FailsCheck()) && p.monitored(t) && (first == nil || first.Role != roleIncumbent && t.Role == roleIncumbent) {
+		if (p.failed(t) || t.FailsCheck() || p.closesPort(t) && p.reached(t.RanAt+int64(slot.LoopbackGrace))) && p.monitored(t) && (first == nil || first.Role != roleIncumbent && t.Role == roleIncumbent) {
 			first = t
 		}
 	}

@@ -55,7 +55,7 @@ func (p *planner) proves(t *Task) bool {
 	case t.EndedByItself():
 		return !p.failed(t) || t.RanAt != 0 && t.ObservedAt-t.RanAt >= monitor
 	default:
-		return p.serves(t) && p.reached(t.RanAt+monitor)
+		return p.serves(t) && !p.closesPort(t) && p.reached(t.RanAt+monitor)
 	}
 }
 
@@ -93,6 +93,9 @@ func (p *planner) fail(t *Task) {
 }
 
 func failureText(t *Task) string {
+	if t.OnLoopback && t.Available() {
+		return "listens on a published port only on loopback"
+	}
 	if !t.EndedByItself() { // a failure without an end
 		return "was withdrawn"
 	}

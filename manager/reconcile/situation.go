@@ -73,6 +73,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
 		MeantToServe:       containerspec.IsMeantToServe(sp.service.GetSpec(), sp.template(target.number)),
+		WatchesListeners:   watchesListeners(sp.service.GetSpec(), sp.template(target.number)),
 		OfTeam:             sp.snap.TeamOfService(sp.id) != nil,
 		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
 		Prospect: func(task id.ID, number uint64) orchestrate.Prospect {
@@ -100,6 +101,10 @@ func SlotsHaveData(t *modelv1.TaskTemplate) bool {
 }
 
 func belongsToSlot(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(), ".Task.Slot") }
+
+func watchesListeners(spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) bool {
+	return !containerspec.HasProbe(t) && len(containerspec.WatchedPorts(spec.GetPorts(), t)) > 0
+}
 
 // excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
 func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
