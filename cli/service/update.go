@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
@@ -139,6 +140,9 @@ func apply(ctx context.Context, api *conn.Conn, ref string, scales bool, fill ed
 		req := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion()}
 		if err := fill(v, req); err != nil {
 			return nil, progress.Goal{}, err
+		}
+		if scales && rollout.Of(v.GetService()).Paused && proto.Equal(req.GetSpec(), v.GetService().GetSpec()) {
+			return v, progress.Goal{Scale: true}, nil // a request without a change would resume the update
 		}
 		api.Waiting("the swarm to accept the change of service %s", ref)
 		resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.UpdateService, req)

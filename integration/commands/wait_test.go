@@ -212,3 +212,27 @@ func TestAnUpdateToThePresentImageSucceedsAfterARollback(t *testing.T) {
 		s.Ctl(update + "--image alpine s_app")
 	})
 }
+
+func TestAScaleToThePresentNumberDoesNotResumeAPausedUpdate(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		with("--replicas 2")(s)
+		s.Want(update+"--args missing s_app", 1)
+		for _, command := range []string{"service scale -d s_app=2", "service update -d --replicas 2 s_app"} {
+			if s.Ctl(command); s.View("s_app").GetStatus().GetReason() != servicestatus.UpdatePaused {
+				t.Errorf("%s: got %v, want that the update stays paused", command, s.View("s_app").GetStatus())
+			}
+		}
+	})
+}
+
+func TestExplainPromisesNoReplacementOnANodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		with(global, powerOff)(s)
+		time.Sleep(time.Minute)
+		if got := s.Ctl("explain s_app"); !strings.Contains(got, "dev02") || strings.Contains(got, "the managers replace") {
+			t.Errorf("got %q, want dev02 without a time for a replacement", got)
+		}
+	})
+}

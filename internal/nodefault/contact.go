@@ -89,9 +89,9 @@ func lastAddress(in Input) string {
 }
 
 // LeaseLeft returns the line of evidence that says when the managers replace the tasks of a silent node. now is log time.
-// It returns "" without a lease, and for a node below the floor, whose tasks the managers do not replace.
+// It returns "" without a lease, for a node that is Down already, and for a node below the floor, whose tasks the managers do not replace.
 func LeaseLeft(n *modelv1.Node, lease time.Duration, now time.Time) string {
-	if lease == 0 || featurelevel.HasOlderAgent(n, featurelevel.Floor) {
+	if lease == 0 || n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN || featurelevel.HasOlderAgent(n, featurelevel.Floor) {
 		return ""
 	}
 	status := n.GetStatus()
