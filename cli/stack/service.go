@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -74,7 +75,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.warn(s.Path.With("ports"), "%s", portspec.KeptWarning(u.keptLimits, "x-skep: {from: all}"))
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
-		d.await(progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
+		d.await(progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true}, plan)
 		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, u, plan) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
@@ -138,7 +139,7 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 		return d.updateService(ctx, u, plan)
 	}
 	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil, MountsFrom: 1}
-	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
+	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal}, plan)
 	return nil
 }
 
@@ -146,13 +147,23 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 func (d *deployment) updateService(ctx context.Context, u update, plan planner) error {
 	auth, name := u.request.GetRegistryAuth(), u.request.GetSpec().GetName()
 	for try := 1; ; try++ {
+		if u.replacesRun { // a run that starts later changes the version, so the managers refuse the update
+			waited, err := d.awaitRun(ctx, u.request.GetRef(), name)
+			if err == nil && waited {
+				u, err = d.planAgain(ctx, u.request.GetRef(), plan)
+			}
+			if err != nil {
+				return err
+			}
+			u.request.RegistryAuth = auth
+		}
 		d.pinVersions(u.request.GetTemplate())
 		resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.MountsFrom = u.request.GetVersion() + 1
 			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
-			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0})
+			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0}, plan)
 			return nil
 		}
 		if !conn.RetriesConflict(err, try) {
@@ -187,6 +198,10 @@ type update struct {
 	hasPassword bool
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
+	// changesSettings reports that the containers get other settings, apart from the versions of secrets and configs.
+	changesSettings bool
+	// replacesRun reports that the update would stop a run of a job that has not ended.
+	replacesRun bool
 	// keptLimits contains the ports that stay limited although the stack has no limit for them.
 	keptLimits []*modelv1.PublishedPort
 }
@@ -241,7 +256,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	}
 	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)
 	differences = slices.Concat(differences, d.versionDifferences(old.GetService(), versions), compare(before, after))
-	u = update{request: request, differences: differences, hasPassword: hasPassword, keptLimits: keptLimits}
+	u = update{request: request, differences: differences, hasPassword: hasPassword, keptLimits: keptLimits, changesSettings: !maps.Equal(before, after)}
 	if !revises {
 		request.Template = nil
 		if u.hasPassword {
@@ -261,6 +276,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	} else if spec.GetSchedule() == nil && !revises {
 		u.repeatFailedRun(old)
 	}
+	startsRun := revises && spec.GetSchedule() == nil || u.request.GetTemplate().GetForce() > wasTemplate.GetForce()
+	last := servicemode.LastRun(old.GetService())
+	u.replacesRun = startsRun && last != nil && last.GetEndedAt() == 0
 	return u, nil
 }
 

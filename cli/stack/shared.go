@@ -76,7 +76,7 @@ func (d *deployment) outsideUpdates(services []action) (actions []action) {
 		versions := slices.DeleteFunc(d.otherVersions(s.GetTemplate(), s.GetTemplate()), lacksFlag)
 		if len(versions) == 0 {
 			if d.c.Bool(sharedFlag) && (r.InProgress || r.Paused) && d.isGettingVersions(s) { // an earlier deployment has begun the update
-				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}})
+				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}}, nil)
 			}
 			continue
 		}
@@ -113,9 +113,7 @@ func (d *deployment) firstUsers(versions []*version, services []action) (users [
 		if slices.ContainsFunc(services, func(a action) bool { return a.service == name && a.leavesCanaries }) {
 			canary = name
 		}
-		if !d.c.Bool("detach") {
-			users = append(users, stackspec.Dependency{Path: s.Path, Service: name, Condition: stackspec.Healthy})
-		}
+		users = append(users, stackspec.Dependency{Path: s.Path, Service: name, Condition: stackspec.Healthy})
 	}
 	return users, canary
 }
