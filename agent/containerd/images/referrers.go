@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,12 +12,12 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/distribution/reference"
-	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/internal/lazy"
@@ -47,6 +46,8 @@ type referrerLister struct {
 	image reference.Canonical
 	// received counts the bytes of all lists.
 	received int
+	// awaited is the server that has got the latest request. After a redirect, it can differ from host.
+	awaited string
 }
 
 // referrersTag returns the tag with the referrers of an image in a registry without the API.
@@ -54,23 +55,35 @@ func referrersTag(image reference.Canonical) string {
 	return strings.Replace(image.Digest().String(), ":", "-", 1)
 }
 
-// list returns the referrers from the API and from the tag, because a copy of a repository can have either. With an error, it
-// returns those that it has read.
-func (l *referrerLister) list(ctx context.Context) ([]imagespec.Descriptor, error) {
-	ctx = docker.ContextWithAppendPullRepositoryScope(ctx, reference.Path(l.image))
-	found, hasAPI, apiErr := l.fromAPI(ctx)
-	tagged, _, err := l.page(ctx, l.address("manifests", referrersTag(l.image)))
-	if statusOf(err) == http.StatusNotFound || hasAPI && errors.Is(err, errTagIsImage) {
-		err = nil
+// fromTag returns the referrers in the tag, or none if the tag does not exist.
+func (l *referrerLister) fromTag(ctx context.Context) ([]imagespec.Descriptor, error) {
+	found, _, err := l.page(ctx, l.address("manifests", referrersTag(l.image)))
+	if statusOf(err) == http.StatusNotFound {
+		return nil, nil
 	}
-	listed := map[digest.Digest]bool{}
-	for _, d := range found {
-		listed[d.Digest] = true
-	}
-	return append(found, slices.DeleteFunc(tagged, func(d imagespec.Descriptor) bool { return listed[d.Digest] })...), cmp.Or(apiErr, err)
+	return found, err
 }
 
-func (l *referrerLister) fromAPI(ctx context.Context) (found []imagespec.Descriptor, hasAPI bool, _ error) {
+// fromAPI returns the referrers that the API lists within limit. With an error, it returns those that it has read. It gives up
+// before the deadline of ctx, so that the caller has time to use other signatures, or to report which server was silent.
+func (l *referrerLister) fromAPI(ctx context.Context, limit time.Duration) (found []imagespec.Descriptor, hasAPI bool, err error) {
+	begin := time.Now()
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, end.Sub(begin)*9/10)
+	}
+	limited, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	if found, hasAPI, err = l.pages(limited); err != nil && limited.Err() != nil {
+		late := timeoutError{host: l.awaited, after: time.Since(begin)}
+		if l.awaited != l.host.Host {
+			late.redirectedBy = l.host.Host
+		}
+		err = errors.Join(late, ctx.Err())
+	}
+	return found, hasAPI, err
+}
+
+func (l *referrerLister) pages(ctx context.Context) (found []imagespec.Descriptor, hasAPI bool, _ error) {
 	address := l.address("referrers", l.image.Digest().String())
 	for i := range maxReferrerPages {
 		more, next, err := l.page(ctx, address)
@@ -137,15 +150,18 @@ func (l *referrerLister) atHost(address *url.URL) string {
 
 // get requests a list, with a login if the host demands one.
 func (l *referrerLister) get(ctx context.Context, address string) (*http.Response, error) {
+	ctx = docker.ContextWithAppendPullRepositoryScope(ctx, reference.Path(l.image))
 	client := *l.host.Client
 	client.CheckRedirect = func(req *http.Request, via []*http.Request) error {
 		if len(via) > maxRedirects {
 			return fmt.Errorf("more than %d redirects", maxRedirects)
 		}
+		l.awaited = req.URL.Host
 		return l.host.Authorizer.Authorize(ctx, req)
 	}
 	var challenges []*http.Response
 	for {
+		l.awaited = l.host.Host
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 		if err != nil {
 			return nil, err

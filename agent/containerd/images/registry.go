@@ -287,10 +287,16 @@ func (t noRetryTransport) addReason(head *http.Request, answer *http.Response) {
 type timeoutError struct {
 	host  string
 	after time.Duration
+	// redirectedBy is the host that has sent the request on to host. It may be empty.
+	redirectedBy string
 }
 
 func (e timeoutError) Error() string {
-	return fmt.Sprintf("%s did not answer within %v", e.host, e.after.Round(100*time.Millisecond))
+	who := e.host
+	if e.redirectedBy != "" {
+		who = fmt.Sprintf("%s redirects to %.200s, which", e.redirectedBy, e.host)
+	}
+	return fmt.Sprintf("%s did not answer within %v", who, e.after.Round(100*time.Millisecond))
 }
 
 // shortReference returns a reference in its short form for messages, because lists cut off the

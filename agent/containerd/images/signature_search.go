@@ -19,7 +19,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// otherHostsTimeout limits the wait for the other hosts after one has sent signatures. Then they count as failed.
+// otherHostsTimeout limits the wait for the other hosts after one has sent signatures, and for the referrers API after a tag has
+// had signatures. Then they count as failed.
 const otherHostsTimeout = 3 * time.Second
 
 // FindImage returns an error unless the repository of an image has its digest. With withSignatures, it also returns what
@@ -78,7 +79,11 @@ func searchHosts(ctx context.Context, hosts []docker.RegistryHost, image referen
 		running.Go(func() {
 			results[i] = searchHost(limited, host, image)
 			if errors.Is(results[i].failure, context.Canceled) && ctx.Err() == nil {
-				results[i].failure = timeoutError{host: host.Host, after: time.Since(begin)}
+				late, namesHost := errors.AsType[timeoutError](results[i].failure)
+				if !namesHost {
+					late = timeoutError{host: host.Host, after: time.Since(begin)}
+				}
+				results[i].failure = late
 			}
 			if slices.ContainsFunc(results[i].found, isReadable) {
 				limitOthers()

@@ -1,6 +1,7 @@
 package images_test
 
 import (
+	"context"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -11,12 +12,16 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+	"github.com/skep-project/skep/internal/phrase"
 )
 
 const (
@@ -177,5 +182,74 @@ func TestTheImageItselfIsNoListOfSignatures(t *testing.T) {
 	for repository, want := range map[string]string{"v2-p256": signedByP256, "v3-p256": "--new-bundle-format=false"} {
 		s.PutManifest(repository, "sha256-"+s.Digest(repository).Encoded(), imagespec.MediaTypeImageManifest, s.Manifest(repository, "1"))
 		s.want(repository, want)
+	}
+}
+
+// redirectsReferrers sends the requests for the referrers API to another server, as GHCR does.
+func redirectsReferrers(target string) front {
+	return func(w http.ResponseWriter, r *http.Request) bool {
+		if !strings.Contains(r.URL.Path, "/referrers/") {
+			return false
+		}
+		http.Redirect(w, r, target+"/page?token=secret", http.StatusSeeOther)
+		return true
+	}
+}
+
+func TestASilentTargetOfARedirectHidesNoSignatureOfATagAndIsNamed(t *testing.T) {
+	t.Parallel()
+	silent := serve(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	stalled := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	})
+	withMirror := fmt.Sprintf("%s[host.%q]", onlyServer, serve(t, imagetrusttest.NewRegistry(t, false).ServeHTTP))
+	var running sync.WaitGroup // the cases only wait, so they need no CPU of their own
+	defer running.Wait()
+	for _, tt := range []struct {
+		repository, hosts, target string
+		timeout                   time.Duration
+		signatures                int
+	}{
+		{"v2-p256", onlyServer, silent, time.Minute, 1},
+		{"v3-p256", onlyServer, silent, time.Minute, 1},
+		{"v3-p256", onlyServer, stalled, time.Minute, 1},
+		{"v3-rsa", withMirror, silent, time.Minute, 1},
+		{"unsigned", onlyServer, silent, 10 * time.Second, 0},
+	} {
+		s := signedImagesBehind(t, false, tt.hosts, redirectsReferrers(tt.target))
+		named, _ := reference.ParseNormalizedNamed("signed.test/" + tt.repository + "@" + s.Digest(tt.repository).String())
+		running.Go(func() {
+			ctx, stop := context.WithTimeout(t.Context(), tt.timeout)
+			defer stop()
+			found, err := s.runtime.FindImage(ctx, named.(reference.Canonical), nil, true)
+			want := "redirects to " + strings.TrimPrefix(tt.target, "http://") + ", which did not answer within"
+			if text := fmt.Sprint(err); len(found) != tt.signatures || !strings.Contains(text, want) || strings.Contains(text, "secret") || ctx.Err() != nil {
+				t.Errorf("%v: got %d signatures and %q (context: %v), want %d and %q before the deadline", tt, len(found), text, ctx.Err(), tt.signatures, want)
+			}
+		})
+	}
+	for repository, want := range map[string]string{"v2-p256": signedByP256, "v3-p256": signedByP256, "v3-rsa": "which did not answer within"} {
+		s := signedImagesBehind(t, false, onlyServer, redirectsReferrers(silent))
+		running.Go(func() { s.want(repository, want) })
+	}
+}
+
+func TestADigestIsFoundByHEADAndOnlyA404MeansThatItIsMissing(t *testing.T) {
+	t.Parallel()
+	for status, isMissing := range map[int]bool{http.StatusOK: false, http.StatusNotFound: true, http.StatusUnauthorized: false, http.StatusServiceUnavailable: false} {
+		s := signedImagesBehind(t, false, onlyServer, func(w http.ResponseWriter, r *http.Request) bool {
+			if r.Method != http.MethodHead {
+				t.Errorf("status %d: got %s %s, want only HEAD", status, r.Method, r.URL)
+			}
+			return status != http.StatusOK && statusFor("/", status)(w, r)
+		})
+		named, _ := reference.ParseNormalizedNamed("signed.test/unsigned:1@" + s.Digest("unsigned").String())
+		ctx, stop := context.WithTimeout(t.Context(), 3*time.Second) // ends the attempts after a 503
+		_, err := s.runtime.FindImage(ctx, named.(reference.Canonical), nil, false)
+		stop()
+		if (err == nil) != (status == http.StatusOK) || phrase.IsMissingImage(fmt.Sprint(err)) != isMissing {
+			t.Errorf("status %d: got %v, want a missing image: %v", status, err, isMissing)
+		}
 	}
 }

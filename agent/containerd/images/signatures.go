@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
+	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/internal/imagetrust"
@@ -38,6 +39,9 @@ type signatureReader struct {
 	resolver remotes.Resolver
 	registry remotes.Fetcher
 	found    []imagetrust.Signature
+	// referrers has those that were read. isFull is true after one was left out because of the limit.
+	referrers []digest.Digest
+	isFull    bool
 }
 
 // readAll reads the tag of cosign 2, and then the referrers, where cosign 3 writes. It continues after a failure, and returns the
@@ -50,14 +54,38 @@ func (s *signatureReader) readAll(ctx context.Context, host docker.RegistryHost,
 	if failure = ignoreNotFound(err); err == nil {
 		failure = s.readManifest(ctx, tagged)
 	}
-	referrers, err := (&referrerLister{host: host, image: image}).list(ctx)
-	failure = cmp.Or(failure, err)
-	slices.SortStableFunc(referrers, func(a, b imagespec.Descriptor) int { return readingOrder(a) - readingOrder(b) })
-	for i, m := range referrers {
-		if i == imagetrust.MaxSignatures || len(s.found) >= imagetrust.MaxSignatures {
-			s.found = append(s.found, imagetrust.Signature{Flaw: imagetrust.Unread})
+	return cmp.Or(failure, s.readReferrers(ctx, &referrerLister{host: host, image: image}))
+}
+
+// readReferrers reads the referrers of the tag and of the API, because a copy of a repository can have either. The signatures of the
+// tag come first, because the API can redirect to a server that a firewall blocks, as that of GHCR does.
+func (s *signatureReader) readReferrers(ctx context.Context, lister *referrerLister) error {
+	tagged, tagErr := lister.fromTag(ctx)
+	failure := s.readEach(ctx, slices.DeleteFunc(slices.Clone(tagged), func(d imagespec.Descriptor) bool { return !canBeSignature(d) }))
+	limit := resolveTimeout
+	if slices.ContainsFunc(s.found, isReadable) {
+		limit = otherHostsTimeout
+	}
+	listed, hasAPI, apiErr := lister.fromAPI(ctx, limit)
+	if hasAPI && errors.Is(tagErr, errTagIsImage) {
+		tagErr = nil
+	}
+	rest := slices.Concat(listed, tagged)
+	slices.SortStableFunc(rest, func(a, b imagespec.Descriptor) int { return readingOrder(a) - readingOrder(b) })
+	return cmp.Or(apiErr, tagErr, failure, s.readEach(ctx, rest))
+}
+
+// readEach reads the referrers that it has not read before, up to the limit for all of them.
+func (s *signatureReader) readEach(ctx context.Context, referrers []imagespec.Descriptor) (failure error) {
+	for _, m := range referrers {
+		if s.isFull || slices.Contains(s.referrers, m.Digest) {
+			continue
+		}
+		if len(s.referrers) == imagetrust.MaxSignatures || len(s.found) >= imagetrust.MaxSignatures {
+			s.found, s.isFull = append(s.found, imagetrust.Signature{Flaw: imagetrust.Unread}), true
 			break
 		}
+		s.referrers = append(s.referrers, m.Digest)
 		if err := s.readManifest(ctx, m); canBeSignature(m) { // Harbor refuses an SBOM that has no signature of its own
 			failure = cmp.Or(failure, err)
 		}
