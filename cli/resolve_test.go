@@ -184,3 +184,39 @@ func TestADeploymentPinsAPrivateImageWithTheCredentialsOfEachService(t *testing.
 		deploy("app:2", false, true, true)
 	})
 }
+
+func TestCheckAndExplainNameADeletedDigestWithTheCommandThatHelps(t *testing.T) {
+	t.Parallel()
+	const update, cause = "service update --image app:1 web", "a registry can delete a digest after its tag has moved"
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		const report = `{{range .Findings}}{{if eq .Name "registry-loss"}}{{.Objects}}{{end}}{{end}}|{{range .Skipped}}{{.}}{{end}}|{{.NotChecked}}`
+		want := func(text string) {
+			t.Helper()
+			if got := s.RunArgs("swarm", "check", "--format", report).Out; got != text+"\n" {
+				t.Errorf("got %q, want %q", got, text)
+			}
+		}
+		s.Registry.Push("app:1", clitest.Image{Digest: digestOf("1")})
+		s.Want("service create -d --name web --replicas 0 app:1 missing", 0, "")
+		want("||[]")
+
+		s.Registry.Push("app:1", clitest.Image{Digest: digestOf("1"), Silent: true})
+		const silent = "registry-loss has not checked the image of web at docker.io: no answer within 10s"
+		want("|registry-loss|[" + silent + "]")
+		if got := s.RunLine("swarm check").Out; !strings.Contains(got, "\n"+silent+"\n") {
+			t.Errorf("got %q, want the line %q", got, silent)
+		}
+
+		s.Registry.Push("app:1", clitest.Image{Digest: digestOf("1"), Missing: true})
+		s.Registry.Push("app:1", clitest.Image{Digest: digestOf("2")})
+		want("[{web it pins app:1@" + digestOf("1") + ", which the registry does not have; " + cause + " to another image [ctl " + update + "]}]||[]")
+		s.Want("service scale web=1", 1, "no such image")
+		if got := s.RunLine("explain web").Out; !strings.Contains(got, cause) || !strings.Contains(got, "next: ctl "+update+"\n") {
+			t.Errorf("got %q, want %q and the command %q", got, cause, update)
+		}
+
+		s.Want("service scale -d web=0", 0, "")
+		s.Want(update, 0, "")
+		want("||[]")
+	})
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/control"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -58,6 +59,10 @@ func (r *Registry) connect(api *control.Config) {
 	api.ImagePlatforms = func(ctx context.Context, name string, auth *modelv1.RegistryAuth) ([]string, error) {
 		image, err := r.ask(ctx, must(reference.ParseNormalizedNamed(name)), auth)
 		return image.Platforms, err
+	}
+	api.FindImage = func(ctx context.Context, image reference.Canonical, auth *modelv1.RegistryAuth, _ bool) ([]imagetrust.Signature, error) {
+		_, err := r.ask(ctx, image, auth)
+		return nil, err
 	}
 }
 

@@ -26,7 +26,7 @@ func check(s *iostreams.Streams) *cli.Command {
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			skip := c.StringSlice("skip")
-			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: unskipped(skip)})
+			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: unskipped(skip), AskRegistries: true})
 			if err != nil {
 				return err
 			}
@@ -50,8 +50,10 @@ func check(s *iostreams.Streams) *cli.Command {
 // A checkReport is the output of "swarm check". Fields are added but never removed.
 type checkReport struct {
 	Findings []finding
-	// Skipped has the checks whose weaknesses were all accepted or that did not run, and Passed those that have none.
+	// Skipped has the checks whose weaknesses were all accepted or that did not run completely, and Passed those that have none.
 	Skipped, Passed []string
+	// NotChecked says what the checks could not examine, and why. Each line begins with the name of a check.
+	NotChecked []string `json:",omitempty"`
 }
 
 type finding struct {
@@ -89,8 +91,11 @@ func newCheckReport(checks []*controlv1.SwarmCheck, skip []string) (checkReport,
 				f.Objects = append(f.Objects, weakObject{w.GetObject(), w.GetDetail(), append([]string{}, w.GetCommands()...)})
 			}
 		}
+		for _, line := range c.GetNotChecked() {
+			r.NotChecked = append(r.NotChecked, f.Name+" has not checked "+line)
+		}
 		switch {
-		case len(c.GetWeaknesses()) == 0:
+		case len(c.GetWeaknesses()) == 0 && len(c.GetNotChecked()) == 0:
 			r.Passed = append(r.Passed, f.Name)
 		case slices.Contains(skip, f.Name), len(f.Objects) == 0 && f.Omitted == 0:
 			r.Skipped = append(r.Skipped, f.Name)
@@ -125,6 +130,9 @@ func (r checkReport) text() string {
 			fmt.Fprintf(&b, "  and %d more\n", f.Omitted)
 		}
 		b.WriteString("\n")
+	}
+	if len(r.NotChecked) > 0 {
+		b.WriteString(strings.Join(r.NotChecked, "\n") + "\n\n")
 	}
 	fmt.Fprintf(&b, "%s, %d passed, %d skipped", formatter.Count(uint64(len(r.Findings)), "finding"), len(r.Passed), len(r.Skipped))
 	return b.String()

@@ -281,7 +281,7 @@ func TestTheSwarmCheckFindsOpenPortsBehindAFirewall(t *testing.T) {
 		w.ThreeWebs(func(r *controlv1.CreateServiceRequest) { r.Template.HostPorts = portFrom("81:80", "0.0.0.0/0", "::/0") })
 		w.finishUpdates()
 		findings := func() (found []string) {
-			for _, c := range swarmcheck.Run(w.Snapshot(), nil, nil) {
+			for _, c := range swarmcheck.Run(w.Snapshot(), nil, nil, nil) {
 				for _, x := range c.GetWeaknesses() {
 					if detail, _, _ := strings.Cut(x.GetDetail(), ";"); c.GetName() == "open-ports" {
 						found = append(found, x.GetObject()+": "+detail)

@@ -394,7 +394,7 @@ func TestAServiceWithOlderDataIsNamedUntilItIsUpdated(t *testing.T) {
 			t.Errorf("the supplier learns the name of the service: %v", forSupplier)
 		}
 		all = slices.Concat(forOperator.GetWarnings(), forSupplier.GetWarnings())
-		for _, c := range swarmcheck.Run(w.snapshot(), nil, nil) {
+		for _, c := range swarmcheck.Run(w.snapshot(), nil, nil, nil) {
 			for _, weak := range c.GetWeaknesses() {
 				if c.GetName() == "older-versions" {
 					all = append(all, fmt.Sprint(weak.GetObject(), ": ", weak.GetDetail(), weak.GetCommands()))

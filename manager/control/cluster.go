@@ -75,7 +75,12 @@ func (s *Server) CheckSwarm(ctx context.Context, req *controlv1.CheckSwarmReques
 	if _, err := cluster(snap); err != nil {
 		return nil, err
 	}
-	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap, s.replacedHolders(ctx, snap), req.GetAdvisory())}, nil
+	var digests []swarmcheck.Digest
+	if req.GetAskRegistries() && slices.Contains(req.GetAdvisory(), swarmcheck.RegistryLoss) {
+		digests = swarmcheck.DigestsInUse(snap)
+		s.findDigests(ctx, snap, digests)
+	}
+	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap, s.replacedHolders(ctx, snap), req.GetAdvisory(), digests)}, nil
 }
 
 // UpdateCluster replaces the spec of the cluster, and adds and removes floating addresses.

@@ -57,7 +57,15 @@ func (s *Server) checkMayAsk(text string) error {
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(text), err)
 	}
-	if snap := s.snapshot(); snap.IsForTeams() && snap.Cluster().GetImageTrust().GetEnforce() && !imagetrust.CoversRepository(snap.Cluster().GetImageTrust(), image) {
+	if snap := s.snapshot(); snap.IsForTeams() {
+		return checkTeamMayAsk(snap.Cluster().GetImageTrust(), image)
+	}
+	return nil
+}
+
+// checkTeamMayAsk returns an error if a manager may not call the registry of an image that a team has named.
+func checkTeamMayAsk(trust *modelv1.ImageTrust, image reference.Named) error {
+	if trust.GetEnforce() && !imagetrust.CoversRepository(trust, image) {
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "no rule allows the repository %s", image.Name())
 	}
 	return nil

@@ -244,7 +244,7 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 		if old := e.incumbent(failed); e.serves(old) {
 			evidence = append(evidence, fmt.Sprintf("the old task of %s still serves on %s", display.TaskName(e.snap, old), e.nodeName(old.Node)))
 		}
-		evidence = append(evidence, loadHint(failed))
+		evidence = append(evidence, e.imageHint(failed))
 	}
 	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
 }

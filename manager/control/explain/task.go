@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distribution/reference"
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/clusterspec"
@@ -14,8 +15,10 @@ import (
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -215,7 +218,7 @@ func (e *explainer) ended(t *store.Task) reason {
 
 // failed explains a task that has failed. next says what follows, and again is true if that is another task.
 func (e *explainer) failed(t *store.Task, next string, again bool) reason {
-	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}, last: loadHint(t)}
+	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}, last: e.imageHint(t)}
 	if count, _ := e.preview.Failures(t); count > 1 {
 		r.evidence = append(r.evidence, "its slot has had "+countFailures(count))
 		if again {
@@ -275,6 +278,9 @@ func (e *explainer) errorCommand(t *store.Task) string {
 	case rejected && phrase.IsRefusedPull(text):
 		return "ctl service update --with-registry-auth " + name
 	case rejected && phrase.NamesImage(text):
+		if image := e.missingDigest(t); image != nil {
+			return "ctl service update --image " + shell.Quote(display.ImageTag(image)) + " " + name
+		}
 		return "ctl service update --image IMAGE " + name
 	case rejected:
 		return "ctl service inspect --pretty " + name
@@ -284,8 +290,29 @@ func (e *explainer) errorCommand(t *store.Task) string {
 	return "ctl service logs --tail 20 " + t.ID.Short()
 }
 
-// loadHint returns the way to run an image that is in no registry if t was rejected for its image, and otherwise "".
-func loadHint(t *store.Task) string {
+// missingDigest returns the image of t if t was rejected because the registry does not have its digest. It returns nil for an image
+// from an archive, and if the service has another image by now, because resolving the tag again would be wrong then.
+func (e *explainer) missingDigest(t *store.Task) reference.Canonical {
+	if t.Observed != taskstate.Rejected || !phrase.IsMissingImage(t.ErrorText()) {
+		return nil
+	}
+	svc := e.snap.Service(t.Service)
+	images := lookup.Images(e.snap, svc, []uint64{t.Revision, svc.GetTarget()})
+	if len(images) != 1 {
+		return nil
+	}
+	if pinned, is := images[0].(reference.Canonical); is && !lookup.IsLoaded(e.snap, pinned) {
+		return pinned
+	}
+	return nil
+}
+
+// imageHint returns why the registry can lack the image for which t was rejected, or how to run an image that is in no registry.
+// For other tasks, it returns "".
+func (e *explainer) imageHint(t *store.Task) string {
+	if e.missingDigest(t) != nil {
+		return "the service pins this digest, and " + display.DeletedDigest
+	}
 	if text := t.ErrorText(); t.Observed != taskstate.Rejected || !phrase.IsRegistryError(text) || phrase.IsUnusableImage(text) {
 		return ""
 	}

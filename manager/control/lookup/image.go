@@ -6,6 +6,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/imagekey"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -37,6 +38,17 @@ func LiveRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
 // RunningImages returns the images of the LiveRevisions of a service.
 func RunningImages(snap *store.Snapshot, svc *modelv1.Service) []reference.Named {
 	return Images(snap, svc, LiveRevisions(snap, svc))
+}
+
+// IsLoaded reports whether a node has an image from an archive. No registry needs to have such an image.
+func IsLoaded(snap *store.Snapshot, image reference.Canonical) bool {
+	query := imagekey.For(image.String(), id.ID{}) // a loaded image is the same for all services
+	for n := range snap.Nodes() {
+		if query.LoadedIn(n.GetDescription().GetImages()) {
+			return true
+		}
+	}
+	return false
 }
 
 // ImageVerdicts compares the RunningImages of a service with the rules of the swarm. It returns nil if there are no rules.

@@ -19,7 +19,7 @@ func TestExactlyOneCheckNamesEachCriticalFaultOfANode(t *testing.T) {
 		n, f := nodefaulttest.Example(t, row, w.Snapshot().Now())
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n.GetNode()}})
 		var got, want []string
-		for _, c := range Run(w.Snapshot(), nil, nil) {
+		for _, c := range Run(w.Snapshot(), nil, nil, nil) {
 			for _, x := range c.GetWeaknesses() {
 				if x.GetObject() == nodefaulttest.Name && strings.HasPrefix(x.GetDetail(), f.Text) {
 					got = append(got, c.GetName())

@@ -22,6 +22,9 @@ import (
 // maxWeaknesses limits the objects of one check. It counts the others.
 const maxWeaknesses = 500
 
+// RegistryLoss is the name of the check that reports the answers for [DigestsInUse].
+const RegistryLoss = "registry-loss"
+
 // wholeSwarm is the object of a weakness in the settings.
 const wholeSwarm = "swarm"
 
@@ -41,7 +44,8 @@ type check struct {
 }
 
 // checks returns the worst first. docs/reference/swarm-check.md has the same for users.
-func checks(replaced floating.Replaced) []check {
+func checks(replaced floating.Replaced, digests []Digest) []check {
+	images := func(snap *store.Snapshot) weaknesses { return append(missingDigests(digests), registryLoss(snap)...) }
 	addresses := func(snap *store.Snapshot) weaknesses { return floatingAddresses(snap, replaced) }
 	return []check{
 		{"node-faults", high, "requests of clients can fail now because of these nodes", nodeFaults},
@@ -60,7 +64,7 @@ func checks(replaced floating.Replaced) []check {
 		{"volume-backups", high, "the loss of one disk loses the data of these volumes", volumeBackups},
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
 		{"node-loss", medium, "these services lose tasks or data with one node", nodeLoss},
-		{"registry-loss", medium, "these services cannot fail over to another node without their registry", registryLoss},
+		{RegistryLoss, medium, "these services cannot start on another node if their registry is down or has deleted their image", images},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
 		{"older-versions", medium, "these services lack the current data of a secret or config, so they can have a revoked password or an expiring certificate", olderVersions},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
@@ -80,20 +84,25 @@ func checks(replaced floating.Replaced) []check {
 }
 
 // advisory lists the checks that run only on request, see CheckSwarmRequest.
-var advisory = []string{"volume-backups", "node-loss", "registry-loss"}
+var advisory = []string{"volume-backups", "node-loss", RegistryLoss}
 
-// Run returns the result of each check, the worst first. Of the advisory checks, it runs the requested ones.
-func Run(snap *store.Snapshot, replaced floating.Replaced, requested []string) (results []*controlv1.SwarmCheck) {
-	for _, c := range checks(replaced) {
+// Run returns the result of each check, the worst first. Of the advisory checks, it runs the requested ones. digests is nil
+// if the caller has not asked the registries.
+func Run(snap *store.Snapshot, replaced floating.Replaced, requested []string, digests []Digest) (results []*controlv1.SwarmCheck) {
+	for _, c := range checks(replaced, digests) {
 		if slices.Contains(advisory, c.name) && !slices.Contains(requested, c.name) {
 			continue
 		}
 		found := c.find(snap)
 		slices.SortStableFunc(found, func(a, b *controlv1.Weakness) int { return strings.Compare(a.GetObject(), b.GetObject()) })
 		kept := min(len(found), maxWeaknesses)
-		results = append(results, &controlv1.SwarmCheck{
+		result := &controlv1.SwarmCheck{
 			Name: c.name, Severity: c.severity, Risk: c.risk, Weaknesses: found[:kept], Omitted: uint32(len(found) - kept),
-		})
+		}
+		if c.name == RegistryLoss {
+			result.NotChecked = uncheckedDigests(digests)
+		}
+		results = append(results, result)
 	}
 	return results
 }

@@ -7,6 +7,7 @@
 package controlv1
 
 import (
+	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -77,7 +78,10 @@ type CheckSwarmRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The advisory checks to run: "volume-backups", "node-loss", "registry-loss". They run only on request, because their
 	// weaknesses can be unavoidable, and older clients fail for any weakness. Unknown names are ignored.
-	Advisory      []string `protobuf:"bytes,1,rep,name=advisory,proto3" json:"advisory,omitempty"`
+	Advisory []string `protobuf:"bytes,1,rep,name=advisory,proto3" json:"advisory,omitempty"`
+	// Lets "registry-loss" ask the registries for the digests that services pin. That can take 10 seconds, so a client that
+	// polls does not set it.
+	AskRegistries bool `protobuf:"varint,1000,opt,name=ask_registries,json=askRegistries,proto3" json:"ask_registries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,6 +121,13 @@ func (x *CheckSwarmRequest) GetAdvisory() []string {
 		return x.Advisory
 	}
 	return nil
+}
+
+func (x *CheckSwarmRequest) GetAskRegistries() bool {
+	if x != nil {
+		return x.AskRegistries
+	}
+	return false
 }
 
 type CheckSwarmResponse struct {
@@ -172,10 +183,12 @@ type SwarmCheck struct {
 	Severity Severity `protobuf:"varint,2,opt,name=severity,proto3,enum=skep.control.v1.Severity" json:"severity,omitempty"`
 	// What a weakness means, as one sentence without a period.
 	Risk string `protobuf:"bytes,3,opt,name=risk,proto3" json:"risk,omitempty"`
-	// At most 500. Empty: the swarm passes the check.
+	// At most 500. Empty, and without not_checked: the swarm passes the check.
 	Weaknesses []*Weakness `protobuf:"bytes,4,rep,name=weaknesses,proto3" json:"weaknesses,omitempty"`
 	// Number of further weaknesses.
-	Omitted       uint32 `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	Omitted uint32 `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// What the check could not examine and why, such as the images at a registry that does not answer. At most 500 lines.
+	NotChecked    []string `protobuf:"bytes,6,rep,name=not_checked,json=notChecked,proto3" json:"not_checked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +256,13 @@ func (x *SwarmCheck) GetOmitted() uint32 {
 		return x.Omitted
 	}
 	return 0
+}
+
+func (x *SwarmCheck) GetNotChecked() []string {
+	if x != nil {
+		return x.NotChecked
+	}
+	return nil
 }
 
 // A Weakness is an object that does not pass a check.
@@ -314,11 +334,12 @@ var File_skep_control_v1_swarm_check_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_swarm_check_proto_rawDesc = "" +
 	"\n" +
-	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\"/\n" +
+	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\"a\n" +
 	"\x11CheckSwarmRequest\x12\x1a\n" +
-	"\badvisory\x18\x01 \x03(\tR\badvisory\"I\n" +
+	"\badvisory\x18\x01 \x03(\tR\badvisory\x120\n" +
+	"\x0eask_registries\x18\xe8\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\raskRegistries\"I\n" +
 	"\x12CheckSwarmResponse\x123\n" +
-	"\x06checks\x18\x01 \x03(\v2\x1b.skep.control.v1.SwarmCheckR\x06checks\"\xc0\x01\n" +
+	"\x06checks\x18\x01 \x03(\v2\x1b.skep.control.v1.SwarmCheckR\x06checks\"\xe1\x01\n" +
 	"\n" +
 	"SwarmCheck\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
@@ -327,7 +348,9 @@ const file_skep_control_v1_swarm_check_proto_rawDesc = "" +
 	"\n" +
 	"weaknesses\x18\x04 \x03(\v2\x19.skep.control.v1.WeaknessR\n" +
 	"weaknesses\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\rR\aomitted\"V\n" +
+	"\aomitted\x18\x05 \x01(\rR\aomitted\x12\x1f\n" +
+	"\vnot_checked\x18\x06 \x03(\tR\n" +
+	"notChecked\"V\n" +
 	"\bWeakness\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x1a\n" +
