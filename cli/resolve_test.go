@@ -220,3 +220,32 @@ func TestCheckAndExplainNameADeletedDigestWithTheCommandThatHelps(t *testing.T) 
 		want("||[]")
 	})
 }
+
+func TestAChangeFromADigestToLatestIsDeployed(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"always", "changed", "never"} {
+		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+			s.Registry.Push("app", clitest.Image{Digest: digestOf("2")})
+			s.Ctl(s.Deploy("web: {image: 'app@" + digestOf("1") + "'}"))
+			r := s.RunLine(withFlags(s.Deploy("web: {image: 'app:latest'}"), "--resolve-image "+mode))
+			if image := s.View("s_web").GetTemplate().GetContainer().GetImage(); strings.Contains(image, digestOf("1")) {
+				t.Errorf("%s: has %s after %v", mode, image, r)
+			}
+		})
+	}
+}
+
+func TestAJobWithAnUncheckedTagHoldsBackTheNewImageOfItsDependent(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		s.Registry.Push("migrate", clitest.Image{Digest: digestOf("1")})
+		s.Registry.Push("web", clitest.Image{Digest: digestOf("1")})
+		line := s.Deploy("migrate: {image: migrate, command: [complete], deploy: {mode: replicated-job}}", "web: {image: web, "+afterMigration+"}")
+		s.Ctl(line)
+		s.Registry.Push("migrate", clitest.Image{Digest: digestOf("2"), Unreachable: true})
+		s.Registry.Push("web", clitest.Image{Digest: digestOf("2")})
+		if r := s.RunLine(line); strings.Contains(s.View("s_web").GetTemplate().GetContainer().GetImage(), digestOf("2")) {
+			t.Errorf("got %v", r)
+		}
+	})
+}

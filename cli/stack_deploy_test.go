@@ -228,3 +228,12 @@ func TestASwappinessOfZeroIsNotDroppedSilently(t *testing.T) {
 		}
 	})
 }
+
+func TestAHostPortWithoutANumberKeepsTheChosenOne(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		deploy := s.Deploy("web: {image: app, ports: [{target: 80, mode: host}]}")
+		s.Ctl(deploy)
+		s.Want(deploy, 0, "nothing has changed")
+	})
+}

@@ -198,7 +198,7 @@ func TestADetachedDeploymentKeepsTheOrder(t *testing.T) {
 func TestPruneRemovesAServiceAfterTheSuccessUnlessItIsInTheWay(t *testing.T) {
 	t.Parallel()
 	for keys, isInTheWay := range map[string]bool{
-		"ports: [80]": false, "volumes: [/srv:/srv]": false,
+		"ports: [80]": false, "volumes: [/srv:/srv:ro]": false, "volumes: [/run/x.sock:/x.sock]": false, "volumes: [/srv:/srv]": true,
 		"ports: [8080:80]": true, "ports: [{target: 80, published: 8080, mode: host}]": true, "volumes: [data:/data]": true,
 	} {
 		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {

@@ -149,11 +149,14 @@ func (r *Resolver) Unchecked() error {
 	return errors.Join(errs...)
 }
 
+// IsUnchecked reports whether an image is among those of Unchecked.
+func (r *Resolver) IsUnchecked(image string) bool { return slices.Contains(r.unchecked, image) }
+
 // SameTag reports whether two images have the same repository and tag, whatever their digests are.
 func SameTag(a, b string) bool {
 	tagOf := func(image string) string {
 		repository, tag := formatter.Repository(image)
-		if tag == "<none>" {
+		if tag == "<none>" && !strings.Contains(image, "@") {
 			tag = "latest"
 		}
 		return repository + ":" + tag

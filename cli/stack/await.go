@@ -18,12 +18,13 @@ import (
 )
 
 // await adds a service to those for which the deployment waits. The service fails if it converges with other containers or other data
-// than the files have. It may get new versions of external secrets and configs. plan is nil for a service that is not in the files.
-func (d *deployment) await(m progress.Member, plan planner) {
+// than the files have. It may get new versions of external secrets and configs. revision is the target that the deployment expects.
+// plan is nil for a service that is not in the files.
+func (d *deployment) await(m progress.Member, revision uint64, plan planner) {
 	var deployed *modelv1.TaskTemplate
 	m.Verify = func(now *controlv1.ServiceView) error {
 		t := now.GetTemplate()
-		if deployed == nil && !hasOtherSettings(now, plan) { // somebody can have replaced them before the first look
+		if deployed == nil && (now.GetService().GetTarget() == revision || !hasOtherSettings(now, plan)) { // somebody can have replaced them before the first look
 			deployed = t
 		}
 		if other := d.otherVersions(t, t); len(other) > 0 {

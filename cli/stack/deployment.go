@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -31,6 +32,8 @@ type deployment struct {
 	onlyShows bool
 	// versions has the data for the secrets and configs of the stack that exist, or that the deployment has created.
 	versions []*version
+	// outdated has the outdated runs of scheduled jobs, by name.
+	outdated map[string]outdatedRuns
 	// deployed lists the services that are unchanged or were just changed, until the wait for them begins.
 	deployed []progress.Member
 }
@@ -46,7 +49,7 @@ func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn, onlyShow
 			return nil, err
 		}
 	}
-	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows}
+	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows, outdated: map[string]outdatedRuns{}}
 	if d.have, err = readState(ctx, api, d.Stack); err != nil {
 		return nil, err
 	}
@@ -69,8 +72,8 @@ type action struct {
 	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
 	service   string
 	dependsOn []stackspec.Dependency
-	// afterSuccess is true if the action waits until all services have converged.
-	afterSuccess bool
+	// obstructs has the services that cannot be deployed before this removal.
+	obstructs []string
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
 	// change is the request of the step for the dry run, or nil. path is the place of its object in the stack files.
@@ -100,22 +103,27 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	if d.c.Bool("prune") {
 		removals = d.postponeRemovals(d.prunedServices(), services)
 	}
-	early, late := splitAtSuccess(removals)
-	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), early, services, d.outsideUpdates(services), late)
+	d.checkImagesOfJobs(services)
+	ordered, removals := withRemovals(services, removals)
+	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), ordered, d.outsideUpdates(services), removals)
 	err := d.dryRun(ctx, actions)
 	return actions, errors.Join(d.err(), err)
 }
 
-// splitAtSuccess returns the actions that do not wait for the success of the deployment, and those that do.
-func splitAtSuccess(actions []action) (early, late []action) {
-	for _, a := range actions {
-		if a.afterSuccess {
-			late = append(late, a)
-		} else {
-			early = append(early, a)
+// checkImagesOfJobs adds a fault for each service that would get a new image, although the job before it keeps an image that may be old.
+func (d *deployment) checkImagesOfJobs(services []action) {
+	all := byName(d.Services, serviceName)
+	for _, a := range services {
+		if !slices.ContainsFunc(a.differences, func(x difference) bool { return x.name == "image" }) {
+			continue
+		}
+		for _, on := range a.dependsOn {
+			image := all[on.Service].Spec.GetLabels()[stackspec.ImageLabel]
+			if isNecessary(on) && on.Condition == stackspec.Completed && d.images.IsUnchecked(image) {
+				d.fault(on.Path, fmt.Errorf("the service would get a new image, but the registry has not told whether job %s has one too: %s; deploy again later", on.Service, image))
+			}
 		}
 	}
-	return early, late
 }
 
 // missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the

@@ -2,13 +2,19 @@ package stack
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -27,7 +33,7 @@ func scheduleAfter(stored, wanted *modelv1.ServiceSpec) *modelv1.Schedule {
 //
 // A label has the number of the first such run. The revision of a run would not do, because a rotation changes the revision too,
 // also one that the job itself has started.
-func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
+func (u *update) addRun(old *controlv1.ServiceView, revises bool, outdated outdatedRuns) {
 	svc, last := old.GetService(), servicemode.LastRun(old.GetService())
 	first := stackspec.FirstRun(svc.GetSpec())
 	cause := ""
@@ -38,8 +44,8 @@ func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
 		cause = "run-on-deploy is new"
 	case u.request.GetSpec().GetReplicatedJob().GetCompletions() > svc.GetSpec().GetReplicatedJob().GetCompletions(): // a run without replicas completes too
 		cause = "the job gets more replicas"
-	case servicemode.LastCompleted(svc).GetNumber() >= first:
-	case last.GetNumber() >= first && last.GetEndedAt() == 0:
+	case servicemode.LastCompleted(svc).GetNumber() >= first && !outdated[servicemode.LastCompleted(svc).GetRevision()]:
+	case last.GetNumber() >= first && last.GetEndedAt() == 0 && !outdated[last.GetRevision()]:
 		u.goal.NoRun = false
 	default:
 		cause = "no run with these settings has completed"
@@ -52,10 +58,40 @@ func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
 	u.request.Spec.Labels[stackspec.RunLabel] = strconv.FormatUint(first, 10)
 }
 
-// repeatFailedRun lets the update of a job without a schedule start another run if the last one has failed.
-func (u *update) repeatFailedRun(old *controlv1.ServiceView) {
-	if last := servicemode.LastRun(old.GetService()); last.GetEndedAt() != 0 && last.GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+// outdatedRuns has the revisions of a job whose containers differ from the present ones in more than rotations.
+type outdatedRuns map[uint64]bool
+
+// readOutdatedRuns compares a scheduled job with its tasks, because an update of such a job starts no run. A run whose tasks are
+// deleted does not count as outdated.
+func (d *deployment) readOutdatedRuns(ctx context.Context, job *controlv1.ServiceView) error {
+	svc := job.GetService()
+	isOlder := func(run *modelv1.JobRun) bool { return run != nil && run.GetRevision() != svc.GetTarget() }
+	if svc.GetSpec().GetSchedule() == nil || !isOlder(servicemode.LastRun(svc)) && !isOlder(servicemode.LastCompleted(svc)) {
+		return nil
+	}
+	outdated, filter := outdatedRuns{}, &controlv1.Filter{Services: []string{formatter.ID(svc.GetId())}}
+	hasPlaceholders := servicespec.HasPlaceholders(job.GetTemplate().String()) // the template of a task has their values
+	_, err := conn.Pages(func(page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
+		return conn.Read(ctx, d.api, controlv1.ControlClient.ListTasks, &controlv1.ListTasksRequest{Filter: filter, Page: page, Templates: true})
+	}, func(resp *controlv1.ListTasksResponse) {
+		for _, t := range resp.GetTasks() {
+			ran, present := t.GetTemplate(), job.GetTemplate()
+			outdated[t.GetTask().GetRevision()] = !resolver.SameImage(ran, present) || !hasPlaceholders && !filespec.DifferOnlyInVersions(ran, present)
+		}
+	})
+	d.outdated[nameOf(job)] = outdated
+	return err
+}
+
+// repeatRun lets the update of a job without a schedule start a run if the last one has failed. needsRun is true if the job loses
+// its schedule and another service awaits it. The job can then lack a run with its settings.
+func (u *update) repeatRun(old *controlv1.ServiceView, needsRun bool, outdated outdatedRuns) {
+	last := servicemode.LastRun(old.GetService())
+	switch {
+	case last.GetEndedAt() != 0 && last.GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED:
 		u.forceRun(old, fmt.Sprintf("run %d has not completed", last.GetNumber()))
+	case needsRun && (last == nil || outdated[last.GetRevision()]):
+		u.forceRun(old, "no run with these settings has completed")
 	}
 }
 

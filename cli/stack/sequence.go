@@ -17,6 +17,8 @@ type sequence struct {
 	group *converge.Group
 	// pending has the actions that are neither done nor given up, with dependencies before their dependents.
 	pending []action
+	// removals has the removals of services that are not done yet.
+	removals []action
 	// done has the services whose actions are done.
 	done map[string]bool
 	// givenUp has the failed service because of which a service is not deployed, by the name of the latter.
@@ -27,8 +29,8 @@ type sequence struct {
 
 // apply does the actions and waits until all services have converged. With --detach, it waits only for dependencies.
 func (d *deployment) apply(ctx context.Context, actions []action) error {
-	actions, removals := splitAtSuccess(actions)
-	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions,
+	removals, actions := splitBy(actions, func(a action) bool { return a.sign == "-" })
+	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, removals: removals,
 		done: map[string]bool{}, givenUp: map[string]string{}, postponed: map[string]string{}}
 	for {
 		if err := seq.advance(ctx); err != nil {
@@ -51,20 +53,20 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 	if waits {
 		err = seq.group.Finish(ctx, "ctl stack ps "+d.Name)
 	}
-	if err = converge.Join(d.images.Unchecked(), err, seq.prune(ctx, removals, err)); !waits {
+	if err = converge.Join(d.images.Unchecked(), err, seq.prune(ctx, err)); !waits {
 		return err
 	}
 	return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPorts(ctx, d.api, inStack(d.Name)) })
 }
 
 // prune does the removals, unless the result of the wait is a failure.
-func (seq *sequence) prune(ctx context.Context, removals []action, result error) error {
+func (seq *sequence) prune(ctx context.Context, result error) error {
 	var steps []step
-	for _, a := range removals {
+	for _, a := range seq.removals {
 		if result == nil || iostreams.Code(result) == iostreams.ExitPartial {
 			steps = append(steps, a.step)
 		} else {
-			seq.streams().Info("%s is not removed, because the deployment has not succeeded", a.object)
+			seq.streams().Info("%s is not removed, because the deployment has not succeeded; if other tasks need its room: ctl %s", a.object, strings.Replace(a.object, " ", " rm ", 1))
 		}
 	}
 	return runAll(ctx, seq.api, steps)
@@ -140,6 +142,13 @@ func (seq *sequence) start(ctx context.Context, a action) error {
 	for _, on := range a.dependsOn {
 		if failed, _ := seq.stateOf(on); failed != "" {
 			seq.warn(on.Path, "service %s has failed; the deployment continues, because the dependency is not required", failed)
+		}
+	}
+	var due []action
+	due, seq.removals = splitBy(seq.removals, func(r action) bool { return slices.Contains(r.obstructs, a.service) })
+	for _, removal := range due {
+		if err := removal.run(ctx, seq.api); err != nil {
+			return err
 		}
 	}
 	seq.api.Waiting("the swarm to accept the objects of stack %s", seq.Name)

@@ -39,6 +39,9 @@ const (
 func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, error) {
 	name := s.Spec.GetName()
 	old := d.have.services[name]
+	if err := d.readOutdatedRuns(ctx, old); err != nil {
+		return action{}, err
+	}
 	if d.onlyShows {
 		old = d.assumeHiddenValues(old, s)
 	}
@@ -75,7 +78,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.warn(s.Path.With("ports"), "%s", portspec.KeptWarning(u.keptLimits, "x-skep: {from: all}"))
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
-		d.await(progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true}, plan)
+		d.await(progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true}, u.revision, plan)
 		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, u, plan) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
@@ -139,7 +142,7 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 		return d.updateService(ctx, u, plan)
 	}
 	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil, MountsFrom: 1}
-	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal}, plan)
+	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal}, 1, plan)
 	return nil
 }
 
@@ -163,7 +166,7 @@ func (d *deployment) updateService(ctx context.Context, u update, plan planner) 
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.MountsFrom = u.request.GetVersion() + 1
 			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
-			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0}, plan)
+			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0}, u.revision, plan)
 			return nil
 		}
 		if !conn.RetriesConflict(err, try) {
@@ -198,6 +201,8 @@ type update struct {
 	hasPassword bool
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
+	// revision is the target that the service has after the update, unless the managers change more or less than was planned.
+	revision uint64
 	// changesSettings reports that the containers get other settings, apart from the versions of secrets and configs.
 	changesSettings bool
 	// replacesRun reports that the update would stop a run of a job that has not ended.
@@ -223,6 +228,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	spec.Schedule = scheduleAfter(was, spec)
 	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
 	keptLimits := portspec.LimitsOf(portspec.All(was, wasTemplate), old.GetPreviousTemplate()).Keep(portspec.All(spec, template))
+	if len(template.GetNetworks()) > 0 { // as the leader does
+		portspec.KeepChosen(wasTemplate.GetHostPorts(), template.GetHostPorts())
+	}
 	template.Container.Userns = containerspec.RequestedUserns(template.GetContainer().GetUserns(), wasTemplate.GetContainer().GetUserns())
 	request := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(old.GetService().GetId()),
 		Version: old.GetService().GetMeta().GetVersion(), Spec: spec, Template: template}
@@ -272,13 +280,17 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	u.addCanaries(old, s.Canaries, revises, d.undoes(old, template))
 	u.goal.NoRun = spec.GetSchedule() != nil
 	if s.RunOnDeploy {
-		u.addRun(old, revises)
-	} else if spec.GetSchedule() == nil && !revises {
-		u.repeatFailedRun(old)
+		u.addRun(old, revises, d.outdated[spec.GetName()])
+	} else if servicemode.IsJob(spec) && spec.GetSchedule() == nil && !revises {
+		u.repeatRun(old, was.GetSchedule() != nil && d.isAwaited(spec.GetName()), d.outdated[spec.GetName()])
+	}
+	if u.revision = old.GetService().GetTarget(); revises || u.request.GetTemplate().GetForce() > wasTemplate.GetForce() {
+		u.revision = old.GetService().GetLastRevision() + 1
 	}
 	startsRun := revises && spec.GetSchedule() == nil || u.request.GetTemplate().GetForce() > wasTemplate.GetForce()
+	shrinks := spec.GetReplicatedJob().GetCompletions() < was.GetReplicatedJob().GetCompletions()
 	last := servicemode.LastRun(old.GetService())
-	u.replacesRun = startsRun && last != nil && last.GetEndedAt() == 0
+	u.replacesRun = (startsRun || shrinks) && last != nil && last.GetEndedAt() == 0
 	return u, nil
 }
 

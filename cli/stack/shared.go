@@ -76,7 +76,7 @@ func (d *deployment) outsideUpdates(services []action) (actions []action) {
 		versions := slices.DeleteFunc(d.otherVersions(s.GetTemplate(), s.GetTemplate()), lacksFlag)
 		if len(versions) == 0 {
 			if d.c.Bool(sharedFlag) && (r.InProgress || r.Paused) && d.isGettingVersions(s) { // an earlier deployment has begun the update
-				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}}, nil)
+				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}}, s.GetService().GetTarget(), nil)
 			}
 			continue
 		}
