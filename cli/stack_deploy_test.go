@@ -237,3 +237,20 @@ func TestAHostPortWithoutANumberKeepsTheChosenOne(t *testing.T) {
 		s.Want(deploy, 0, "nothing has changed")
 	})
 }
+
+func TestADeploymentWarnsOfAnOlderVersionOfAnExternalSecret(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
+		owner := func(data string) string {
+			line := s.DeployFiles(map[string]string{"key": data, "stack.yml": "secrets: {key: {file: key}}\nservices: {db: {image: app, secrets: [key]}}"})
+			return line + " --update-secrets --update-shared"
+		}
+		user := s.DeployFiles(map[string]string{"stack.yml": `
+secrets: {s_key: {external: true}}
+services: {job: {image: app, command: [complete], secrets: [s_key], deploy: {mode: replicated-job}}}`}) + "2"
+		s.Ctl(owner("old"))
+		s.Ctl(user)
+		s.Ctl(owner("new"))
+		s.Want(user, 0, "services.job.secrets: the service uses another version of s_key;")
+	})
+}

@@ -141,8 +141,8 @@ func (d *deployment) checkState(ctx context.Context) error {
 	return d.checkPortsInUse(ctx)
 }
 
-// warnOfOtherVersions warns if a service uses another version of a secret or config than the one that has the name, as after a
-// rollback. A deployment compares only the names of those whose data it does not have, such as external ones.
+// warnOfOtherVersions warns if a service uses another version of a secret or config than the one that has the name, as a job does
+// after the deployment of another stack. A deployment compares only the names of those whose data it does not have, such as external ones.
 func (d *deployment) warnOfOtherVersions(at stackspec.Path, kind modelv1.FileKind, stored *modelv1.TaskTemplate) {
 	for _, r := range filespec.ReferencesOf(kind, stored) {
 		f := d.have.files(kind)[r.GetName()]
