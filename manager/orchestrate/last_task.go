@@ -82,7 +82,7 @@ func (p *planner) awaitsProof(t *Task) bool {
 		}
 		hasTarget = hasTarget || s.Incumbent != t && p.counts(s.Incumbent)
 	}
-	return hasTarget || slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool { return s.Incumbent != t && p.counts(s.Successor) })
+	return hasTarget
 }
 
 // keepExcludedSlots keeps the serving tasks of a global service on the nodes that only the constraints of its target exclude, while
@@ -95,9 +95,9 @@ func (p *planner) keepExcludedSlots() {
 	for i := range p.slots {
 		switch s, t := &p.slots[i], p.slots[i].Incumbent; {
 		case !p.counts(t) || t.Leaves():
-		case !s.wanted && t.Revision != p.svc.GetTarget():
+		case !s.wanted:
 			excluded = append(excluded, s)
-		case s.wanted && (t.Revision != p.svc.GetTarget() || p.proves(t)):
+		case t.Revision != p.svc.GetTarget() || p.proves(t):
 			return
 		}
 	}

@@ -251,10 +251,12 @@ func TestATaskBetweenTwoCrashesIsNotAvailable(t *testing.T) {
 	}
 	starting := looping(0)
 	starting[2].Observed, starting[2].RanAt = taskstate.Starting, 0
+	once := slices.Clone(starting)
+	once[1].Memory = nil
 	for name, tt := range map[string]struct {
 		tasks  []Task
 		needed bool
-	}{"starting": {starting, true}, "running": {looping(1), true}, "recovered": {looping(10), false}} {
+	}{"starting": {starting, true}, "running": {looping(1), true}, "recovered": {looping(10), false}, "one crash": {once, false}} {
 		crashed := tt.tasks[1].ID
 		if r := checkHandover(t, handoverCase{name: name, svc: svc(2), tasks: tt.tasks}); slices.Contains(r.Needed, crashed) != tt.needed {
 			t.Errorf("%s: the needed tasks are %v, want the last crash among them: %v", name, r.Needed, tt.needed)

@@ -91,12 +91,14 @@ func (p *planner) readSlot(s *plannedSlot) {
 // readCrashLoop sets BetweenCrashes in the incumbent of s. The task before it shows the loop, so it is needed until the loop is over.
 func (p *planner) readCrashLoop(s *plannedSlot) {
 	t := s.Incumbent
-	if t == nil || t.Ended() {
+	if t == nil {
 		return
 	}
 	before := slot.Before(s.tasks, t)
 	from := t.ServesFrom(before)
-	t.BetweenCrashes = t.Available() && !p.reached(from)
+	if t.Available() {
+		t.BetweenCrashes = !p.reached(from)
+	}
 	if t.BetweenCrashes || from != 0 && !t.Available() {
 		p.keep(before)
 	}

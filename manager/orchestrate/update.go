@@ -31,10 +31,10 @@ func (p *planner) failed(t *Task) bool {
 		p.MeantToServe || p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
-// closesPort reports whether t has the target revision and listens on a published port only on loopback, while a task of another
+// closesPort reports whether t listens on a published port only on loopback, while a task of another
 // revision still serves that port.
 func (p *planner) closesPort(t *Task) bool {
-	return p.WatchesListeners && t.OnLoopback && t.Available() && t.Revision == p.svc.GetTarget() && slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool {
+	return p.WatchesListeners && t.OnLoopback && t.Available() && slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool {
 		return p.counts(s.Incumbent) && s.Incumbent.Revision != t.Revision && !s.Incumbent.OnLoopback
 	})
 }
@@ -130,7 +130,7 @@ func (p *planner) onlyLacksNode(s *plannedSlot) bool {
 		return false
 	}
 	if t.Placed() { // its data can tie it to its node
-		return s.Successor != nil && p.outdated(s) && p.Nodes[t.Node].paused() && p.prospect(t, p.svc.GetTarget()) != HasNode
+		return s.Successor != nil && p.Nodes[t.Node].paused() && p.prospect(t, p.svc.GetTarget()) != HasNode
 	}
 	if p.outdated(s) {
 		return p.prospect(t, p.svc.GetTarget()) != HasNode

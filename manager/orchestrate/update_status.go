@@ -93,11 +93,11 @@ func (p *planner) fail(t *Task) {
 }
 
 func failureText(t *Task) string {
-	if t.OnLoopback && t.Available() {
-		return "listens on a published port only on loopback"
-	}
 	if !t.EndedByItself() { // a failure without an end
-		return "was withdrawn"
+		if t.FailsCheck() {
+			return "was withdrawn"
+		}
+		return "listens on a published port only on loopback"
 	}
 	switch t.Observed {
 	case taskstate.Rejected:
