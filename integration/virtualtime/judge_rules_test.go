@@ -192,7 +192,8 @@ func (j *judge) checkRelease(after *store.Snapshot, t *store.Task) {
 	svc := after.Service(t.Service)
 	exclusive := svc.GetSpec().GetExclusive()
 	wasHeld := j.recently(func(s *store.Snapshot) bool { return s.Task(t.ID) != nil && s.Task(t.ID).Held() })
-	if !exclusive && !wasHeld && j.policyAllows(after, t.Service, func(p *modelv1.UpdateConfig) bool { return p.GetOrder() == startFirst }) {
+	startsFirst := j.policyAllows(after, t.Service, func(p *modelv1.UpdateConfig) bool { return p.GetOrder() == startFirst })
+	if !exclusive && !wasHeld && (startsFirst || j.recently(func(s *store.Snapshot) bool { return replacesLastTask(s, t) })) {
 		return
 	}
 	for _, o := range slotOf(t).tasks(after, func(_ *store.Snapshot, o *store.Task) bool { return o.ID != t.ID && occupiesNode(o) }) {
@@ -204,6 +205,17 @@ func (j *judge) checkRelease(after *store.Snapshot, t *store.Task) {
 			j.faultf(ruleOneAtATime, svc, "%s is released beside %s", describeTask(after, t), describeTask(after, o))
 		}
 	}
+}
+
+// replacesLastTask reports whether t is in the only slot of several that serves steadily, and needs no port of its host.
+func replacesLastTask(s *store.Snapshot, t *store.Task) bool {
+	for o := range s.TasksByService(t.Service) {
+		if slotOf(o) != slotOf(t) && serves(s, o) && (o.Memory == nil || s.Now().Sub(time.Unix(0, o.RanAt)) > 3*steadyTime) {
+			return false
+		}
+	}
+	svc := s.Service(t.Service)
+	return svc.GetSpec().GetReplicated().GetReplicas() > 1 && len(s.Revision(t.Service, svc.GetTarget()).GetTemplate().GetHostPorts()) == 0
 }
 
 func (j *judge) checkParallelism(after *store.Snapshot, t *store.Task) {

@@ -115,7 +115,9 @@ func (d *desk) submitTwice(path, typed string) {
 func TestThePageChangesServicesAndNodes(t *testing.T) {
 	testenv.Long(t)
 	tb := openPage(t)
+	tb.run(tb.host, asAnna+"ctl service update -q --update-parallelism 0 --env-add RELEASE=2 shop_web") // a restart is no release to roll back
 	tb.submitTwice("/services/shop_web/restart", "")
+	tb.run(tb.host, asAnna+"ctl service update -q shop_web") // it waits for the restart
 	tb.until("/events", "finished its update")
 	tb.until("/services/shop_web", "<p>All 4 tasks run")
 	tb.submitTwice("/services/shop_web/rollback", "")
