@@ -156,6 +156,8 @@ func quiet(s *iostreams.Streams, commands []*cli.Command) {
 		c.OnUsageError = usageError
 		if c.Action == nil {
 			c.Action = func(c *cli.Context) error { return man.ShowHelp(s, c) }
+		} else if len(c.Flags) > manyFlags {
+			c.Before = withCachedNames(c.Before)
 		}
 		quiet(s, c.Subcommands)
 	}
