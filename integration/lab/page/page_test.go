@@ -115,13 +115,14 @@ func (d *desk) submitTwice(path, typed string) {
 func TestThePageChangesServicesAndNodes(t *testing.T) {
 	testenv.Long(t)
 	tb := openPage(t)
-	tb.run(tb.host, asAnna+"ctl service update -q --update-parallelism 0 --env-add RELEASE=2 shop_web") // a restart is no release to roll back
-	tb.submitTwice("/services/shop_web/restart", "")
-	tb.run(tb.host, asAnna+"ctl service update -q shop_web") // it waits for the restart
+	tb.run(tb.host, asAnna+"ctl service update -q --update-parallelism 0 --env-add RELEASE=2 shop_web")
 	tb.until("/events", "finished its update")
 	tb.until("/services/shop_web", "<p>All 4 tasks run")
 	tb.submitTwice("/services/shop_web/rollback", "")
 	tb.until("/events", "finished its rollback")
+	tb.until("/services/shop_web", "<p>All 4 tasks run")
+	tb.submitTwice("/services/shop_web/restart", "")
+	tb.run(tb.host, asAnna+"ctl service update -q shop_web") // it waits for the restart
 	tb.submitTwice("/nodes/w1/drain", "")
 	tb.until("/nodes/w1", "It is drained")
 	tb.until("/services/shop_web", "All 4 tasks run, on 3 nodes.")
