@@ -94,14 +94,15 @@ func (l *Lab) Close() error {
 	l.mu.Lock()
 	registries := []*registryServer{l.registry, l.private, l.standIns}
 	l.mu.Unlock()
-	all := []error{l.Lab.Close()}
-	if s := l.storage.Load(); s != nil {
-		all = append(all, s.stop())
-	}
-	for _, r := range registries {
+	var all []error
+	for _, r := range registries { // first, because the next lab can take the subnet as soon as the bridge is gone
 		if r != nil {
 			all = append(all, r.Close())
 		}
+	}
+	all = append(all, l.Lab.Close())
+	if s := l.storage.Load(); s != nil {
+		all = append(all, s.stop())
 	}
 	return errors.Join(all...)
 }
