@@ -137,7 +137,7 @@ func (a *admission) hostnameWarnings() (warnings []string) {
 		}
 		return false
 	}
-	for other := range before.Services() {
+	for other := range before.ServicesWithCertifiedHostnames() {
 		if !other.GetRemoving() && hasName(before, other) && !hasName(a.tx.Snapshot, other) {
 			warnings = append(warnings, fmt.Sprintf("service %s: a task of service %s has this host name, and its certificate loses the name at the next renewal; "+
 				"to prevent that, remove service %[1]s and choose another name", name, other.GetSpec().GetName()))

@@ -35,6 +35,8 @@ const (
 	// taskWithClusterVolumes has only the tasks with a cluster volume.
 	taskWithClusterVolumes = 3
 	clusterVolumeByName    = 1
+	// revisionWithCertifiedHostname has only the revisions with an identity and a host name.
+	revisionWithCertifiedHostname = 1
 )
 
 // state contains all objects at one index. A published state is read-only. One goroutine
@@ -79,23 +81,20 @@ type state struct {
 
 func newState() *state {
 	return &state{
-		nodes:    newTable(nodeOrders()...),
-		members:  newTable(memberOrders()...),
-		services: newTable(serviceOrders()...),
-		revisions: newTable(order[*modelv1.Revision]{
-			less: revisionLess,
-			rank: func(r *modelv1.Revision) uint64 { return rankOf(r.GetService()) },
-		}),
-		tasks:    newTable(taskOrders()...),
-		claims:   newTable(claimOrders()...),
-		users:    newTable(userOrders()...),
-		tokens:   newTable(tokenOrders()...),
-		networks: newTable(networkOrders()...),
-		files:    newTable(fileOrders()...),
-		volumes:  newTable(volumeOrders()...),
-		failures: newTable(nodeFailureOrder),
-		teams:    newTable(teamOrder),
-		issuers:  newTable(issuerOrder),
+		nodes:     newTable(nodeOrders()...),
+		members:   newTable(memberOrders()...),
+		services:  newTable(serviceOrders()...),
+		revisions: newTable(revisionOrders()...),
+		tasks:     newTable(taskOrders()...),
+		claims:    newTable(claimOrders()...),
+		users:     newTable(userOrders()...),
+		tokens:    newTable(tokenOrders()...),
+		networks:  newTable(networkOrders()...),
+		files:     newTable(fileOrders()...),
+		volumes:   newTable(volumeOrders()...),
+		failures:  newTable(nodeFailureOrder),
+		teams:     newTable(teamOrder),
+		issuers:   newTable(issuerOrder),
 
 		clusterVolumes: newTable(clusterVolumeOrders()...),
 		addresses:      newTable(addressOrders()...),
@@ -151,6 +150,21 @@ func serviceOrders() []order[*modelv1.Service] {
 		{
 			less:  func(a, b *modelv1.Service) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 },
 			holds: func(svc *modelv1.Service) bool { return svc.GetSpec().GetExclusive() },
+		},
+	}
+}
+
+func revisionOrders() []order[*modelv1.Revision] {
+	return []order[*modelv1.Revision]{
+		{
+			less: revisionLess,
+			rank: func(r *modelv1.Revision) uint64 { return rankOf(r.GetService()) },
+		},
+		{
+			less: revisionLess,
+			holds: func(r *modelv1.Revision) bool {
+				return r.GetTemplate().GetIdentity() != nil && r.GetTemplate().GetContainer().GetHostname() != ""
+			},
 		},
 	}
 }
