@@ -207,8 +207,9 @@ func TestPruneRemovesAServiceAfterTheSuccessUnlessItIsInTheWay(t *testing.T) {
 			}
 			s.Ctl(deploy("old", "serve"))
 			s.Want(deploy("new", "missing"), 1)
-			if isKept := s.Snapshot().ServiceByName("s_old") != nil; isKept == isInTheWay {
-				t.Errorf("%s: after a failure, the old service exists: %v", keys, isKept)
+			old := s.Snapshot().ServiceByName("s_old") // its record stays until its task has stopped
+			if isKept := old != nil && !old.GetRemoving(); isKept == isInTheWay {
+				t.Errorf("%s: after a failure, the old service is kept: %v", keys, isKept)
 			}
 			if out := s.Ctl(deploy("new", "serve")); !isInTheWay && out != "Updating service s_new\nRemoving service s_old\n" {
 				t.Errorf("%s: got %q, want the removal last", keys, out)
