@@ -199,7 +199,10 @@ func compareTasks(a, b *slot.Task) int {
 }
 
 func (j *judge) addNumberedSlots() {
-	var used uint64
+	var used, stopping uint64
+	if j.spec.GetReplicated().GetReplicas() == 0 && !j.isJob {
+		stopping = j.countStopping()
+	}
 	j.eachSlot(func(tasks []slot.Task) {
 		s := j.readSlot(tasks)
 		used += oneIf(s.task.Wanted())
@@ -208,8 +211,18 @@ func (j *judge) addNumberedSlots() {
 	if j.Desired = j.spec.GetReplicated().GetReplicas(); j.run != nil {
 		j.Desired = j.spec.GetReplicatedJob().GetCompletions()
 	} else {
-		j.Surplus = max(used, j.Desired) - j.Desired
+		j.Surplus = max(used, j.Desired) - j.Desired + stopping
 	}
+}
+
+// countStopping returns the number of tasks of removed slots that have not ended, apart from those on lost nodes. Only a service
+// without replicas waits for them, because its operator may be about to change their data. Call it before eachSlot, which drops them.
+func (j *judge) countStopping() (n uint64) {
+	for i := range j.Tasks {
+		t := &j.Tasks[i]
+		n += oneIf(t.Desired == taskstate.Remove && !t.Ended() && !t.Node.IsZero() && !j.isLost(j.Facts.Node(t.Node)))
+	}
+	return n
 }
 
 // addNodeSlots adds a slot for each member. A run that has ended has its own list of nodes.

@@ -88,6 +88,25 @@ func TestAFailedTaskIsNotFinalWhileAnUpdateIsDue(t *testing.T) {
 	}
 }
 
+func TestAServiceWithoutReplicasIsIdleOnlyAfterItsTasksHaveEnded(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		observed taskstate.State
+		node     *modelv1.NodeStatus
+		want     controlv1.ServiceStatus_State
+	}{
+		"stopping":       {taskstate.Running, nil, servicestatus.Progressing},
+		"ended":          {taskstate.Shutdown, nil, servicestatus.Idle},
+		"on a lost node": {taskstate.Running, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}, servicestatus.Idle},
+	} {
+		removed := task(10, 1, tt.observed)
+		removed.Task.Desired = taskstate.Remove
+		if got := statusOf(service(0), tt.node, removed); got.GetState() != tt.want {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
 func TestAShortenedStatusKeepsTheWorstSlotsInTheirOrder(t *testing.T) {
 	t.Parallel()
 	var tasks []*controlv1.TaskView

@@ -40,7 +40,7 @@ const (
 	ServiceStatus_STATE_DOWN ServiceStatus_State = 6
 	// The service does not reach its goal without a change by an operator.
 	ServiceStatus_STATE_FAILED ServiceStatus_State = 7
-	// The service needs no task: it has 0 replicas, or is a job that has not run yet.
+	// The service needs no task: it has 0 replicas and its tasks have ended, or is a job that has not run yet.
 	ServiceStatus_STATE_IDLE     ServiceStatus_State = 8
 	ServiceStatus_STATE_REMOVING ServiceStatus_State = 9
 )
@@ -289,7 +289,7 @@ type ServiceStatus struct {
 	// Number of slots whose task has completed, and number of those whose task has not ended.
 	Completed uint64 `protobuf:"varint,9,opt,name=completed,proto3" json:"completed,omitempty"`
 	Active    uint64 `protobuf:"varint,10,opt,name=active,proto3" json:"active,omitempty"`
-	// Number of slots beyond desired that the managers have not stopped yet.
+	// Number of slots beyond desired that the managers have not stopped yet. With 0 replicas, also the tasks that are still stopping.
 	Surplus uint64 `protobuf:"varint,11,opt,name=surplus,proto3" json:"surplus,omitempty"`
 	// Number of slots whose task fails its health check and keeps running.
 	Withdrawn uint64 `protobuf:"varint,12,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
