@@ -47,6 +47,7 @@ const (
 	Kind_KIND_TEAM           Kind = 15
 	Kind_KIND_ISSUER         Kind = 16
 	Kind_KIND_CLUSTER_VOLUME Kind = 17
+	Kind_KIND_DEPLOYMENT     Kind = 18
 	// Not an object in the state: watches use this kind for an Event.
 	Kind_KIND_NOTE Kind = 30
 	// Not an object in the state: watches use this kind for new records in the audit trail.
@@ -74,6 +75,7 @@ var (
 		15: "KIND_TEAM",
 		16: "KIND_ISSUER",
 		17: "KIND_CLUSTER_VOLUME",
+		18: "KIND_DEPLOYMENT",
 		30: "KIND_NOTE",
 		31: "KIND_AUDIT",
 	}
@@ -96,6 +98,7 @@ var (
 		"KIND_TEAM":           15,
 		"KIND_ISSUER":         16,
 		"KIND_CLUSTER_VOLUME": 17,
+		"KIND_DEPLOYMENT":     18,
 		"KIND_NOTE":           30,
 		"KIND_AUDIT":          31,
 	}
@@ -1424,6 +1427,8 @@ type Operation struct {
 	//	*Operation_Event
 	//	*Operation_LeaseEnded
 	//	*Operation_PutClusterVolume
+	//	*Operation_PutDeployment
+	//	*Operation_DeploymentProgress
 	Op            isOperation_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1718,6 +1723,24 @@ func (x *Operation) GetPutClusterVolume() *v1.ClusterVolume {
 	return nil
 }
 
+func (x *Operation) GetPutDeployment() *v1.Deployment {
+	if x != nil {
+		if x, ok := x.Op.(*Operation_PutDeployment); ok {
+			return x.PutDeployment
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetDeploymentProgress() *v1.DeploymentProgress {
+	if x != nil {
+		if x, ok := x.Op.(*Operation_DeploymentProgress); ok {
+			return x.DeploymentProgress
+		}
+	}
+	return nil
+}
+
 type isOperation_Op interface {
 	isOperation_Op()
 }
@@ -1836,6 +1859,15 @@ type Operation_PutClusterVolume struct {
 	PutClusterVolume *v1.ClusterVolume `protobuf:"bytes,26,opt,name=put_cluster_volume,json=putClusterVolume,proto3,oneof"`
 }
 
+type Operation_PutDeployment struct {
+	// Adds a deployment. From feature level 7.
+	PutDeployment *v1.Deployment `protobuf:"bytes,27,opt,name=put_deployment,json=putDeployment,proto3,oneof"`
+}
+
+type Operation_DeploymentProgress struct {
+	DeploymentProgress *v1.DeploymentProgress `protobuf:"bytes,28,opt,name=deployment_progress,json=deploymentProgress,proto3,oneof"`
+}
+
 func (*Operation_PutCluster) isOperation_Op() {}
 
 func (*Operation_PutNode) isOperation_Op() {}
@@ -1891,6 +1923,10 @@ func (*Operation_Event) isOperation_Op() {}
 func (*Operation_LeaseEnded) isOperation_Op() {}
 
 func (*Operation_PutClusterVolume) isOperation_Op() {}
+
+func (*Operation_PutDeployment) isOperation_Op() {}
+
+func (*Operation_DeploymentProgress) isOperation_Op() {}
 
 // RaiseFeatureLevel raises the cluster's feature level. From this entry on, managers
 // apply entries by the rules of the new level. It is a separate operation because
@@ -2622,6 +2658,7 @@ type Record struct {
 	//	*Record_Team
 	//	*Record_Issuer
 	//	*Record_ClusterVolume
+	//	*Record_Deployment
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2853,6 +2890,15 @@ func (x *Record) GetClusterVolume() *v1.ClusterVolume {
 	return nil
 }
 
+func (x *Record) GetDeployment() *v1.Deployment {
+	if x != nil {
+		if x, ok := x.Record.(*Record_Deployment); ok {
+			return x.Deployment
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -2942,6 +2988,10 @@ type Record_ClusterVolume struct {
 	ClusterVolume *v1.ClusterVolume `protobuf:"bytes,21,opt,name=cluster_volume,json=clusterVolume,proto3,oneof"`
 }
 
+type Record_Deployment struct {
+	Deployment *v1.Deployment `protobuf:"bytes,22,opt,name=deployment,proto3,oneof"`
+}
+
 func (*Record_Header) isRecord_Record() {}
 
 func (*Record_Cluster) isRecord_Record() {}
@@ -2983,6 +3033,8 @@ func (*Record_Team) isRecord_Record() {}
 func (*Record_Issuer) isRecord_Record() {}
 
 func (*Record_ClusterVolume) isRecord_Record() {}
+
+func (*Record_Deployment) isRecord_Record() {}
 
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
@@ -3603,7 +3655,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\"skep/model/v1/cluster_volume.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\x1a%skep/model/v1/volume_generation.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\"skep/model/v1/cluster_volume.proto\x1a\x1eskep/model/v1/deployment.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\x1a%skep/model/v1/volume_generation.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3709,7 +3761,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xc6\f\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xe0\r\n" +
 	"\tOperation\x129\n" +
 	"\vput_cluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\n" +
 	"putCluster\x120\n" +
@@ -3749,7 +3801,9 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x05event\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x05event\x12:\n" +
 	"\vlease_ended\x18\x1f \x01(\v2\x17.skep.log.v1.LeaseEndedH\x00R\n" +
 	"leaseEnded\x12L\n" +
-	"\x12put_cluster_volume\x18\x1a \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\x10putClusterVolumeB\x04\n" +
+	"\x12put_cluster_volume\x18\x1a \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\x10putClusterVolume\x12B\n" +
+	"\x0eput_deployment\x18\x1b \x01(\v2\x19.skep.model.v1.DeploymentH\x00R\rputDeployment\x12T\n" +
+	"\x13deployment_progress\x18\x1c \x01(\v2!.skep.model.v1.DeploymentProgressH\x00R\x12deploymentProgressB\x04\n" +
 	"\x02op\")\n" +
 	"\x11RaiseFeatureLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"\v\n" +
@@ -3803,7 +3857,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x04name\x18\x06 \x01(\tR\x04name\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\t\n" +
 	"\x06Record\x125\n" +
 	"\x06header\x18\x01 \x01(\v2\x1b.skep.log.v1.SnapshotHeaderH\x00R\x06header\x122\n" +
 	"\acluster\x18\x02 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\acluster\x12)\n" +
@@ -3826,7 +3880,10 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\fnode_failure\x18\x12 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\vnodeFailure\x12)\n" +
 	"\x04team\x18\x13 \x01(\v2\x13.skep.model.v1.TeamH\x00R\x04team\x12/\n" +
 	"\x06issuer\x18\x14 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\x06issuer\x12E\n" +
-	"\x0ecluster_volume\x18\x15 \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\rclusterVolumeB\b\n" +
+	"\x0ecluster_volume\x18\x15 \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\rclusterVolume\x12;\n" +
+	"\n" +
+	"deployment\x18\x16 \x01(\v2\x19.skep.model.v1.DeploymentH\x00R\n" +
+	"deploymentB\b\n" +
 	"\x06record\"Y\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x14\n" +
@@ -3872,7 +3929,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\araft_id\x18\x01 \x01(\x04R\x06raftId\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x04R\x04last*\xe5\x02\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last*\xfa\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_CLUSTER\x10\x01\x12\r\n" +
@@ -3894,7 +3951,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x11KIND_NODE_FAILURE\x10\x0e\x12\r\n" +
 	"\tKIND_TEAM\x10\x0f\x12\x0f\n" +
 	"\vKIND_ISSUER\x10\x10\x12\x17\n" +
-	"\x13KIND_CLUSTER_VOLUME\x10\x11\x12\r\n" +
+	"\x13KIND_CLUSTER_VOLUME\x10\x11\x12\x13\n" +
+	"\x0fKIND_DEPLOYMENT\x10\x12\x12\r\n" +
 	"\tKIND_NOTE\x10\x1e\x12\x0e\n" +
 	"\n" +
 	"KIND_AUDIT\x10\x1fB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
@@ -3914,72 +3972,74 @@ func file_skep_log_v1_log_proto_rawDescGZIP() []byte {
 var file_skep_log_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_skep_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_skep_log_v1_log_proto_goTypes = []any{
-	(Kind)(0),                   // 0: skep.log.v1.Kind
-	(*Sealed)(nil),              // 1: skep.log.v1.Sealed
-	(*Entry)(nil),               // 2: skep.log.v1.Entry
-	(*Transaction)(nil),         // 3: skep.log.v1.Transaction
-	(*Initiator)(nil),           // 4: skep.log.v1.Initiator
-	(*AuditEvent)(nil),          // 5: skep.log.v1.AuditEvent
-	(*AuditSignature)(nil),      // 6: skep.log.v1.AuditSignature
-	(*Request)(nil),             // 7: skep.log.v1.Request
-	(*Unit)(nil),                // 8: skep.log.v1.Unit
-	(*ServicePlan)(nil),         // 9: skep.log.v1.ServicePlan
-	(*PlacementNode)(nil),       // 10: skep.log.v1.PlacementNode
-	(*SlotPlan)(nil),            // 11: skep.log.v1.SlotPlan
-	(*TaskUpdate)(nil),          // 12: skep.log.v1.TaskUpdate
-	(*TaskCreate)(nil),          // 13: skep.log.v1.TaskCreate
-	(*Expect)(nil),              // 14: skep.log.v1.Expect
-	(*Operation)(nil),           // 15: skep.log.v1.Operation
-	(*RaiseFeatureLevel)(nil),   // 16: skep.log.v1.RaiseFeatureLevel
-	(*HashState)(nil),           // 17: skep.log.v1.HashState
-	(*Delete)(nil),              // 18: skep.log.v1.Delete
-	(*Decide)(nil),              // 19: skep.log.v1.Decide
-	(*Report)(nil),              // 20: skep.log.v1.Report
-	(*Reports)(nil),             // 21: skep.log.v1.Reports
-	(*TaskObservation)(nil),     // 22: skep.log.v1.TaskObservation
-	(*NodeObservation)(nil),     // 23: skep.log.v1.NodeObservation
-	(*NodeRole)(nil),            // 24: skep.log.v1.NodeRole
-	(*NodeNumber)(nil),          // 25: skep.log.v1.NodeNumber
-	(*Event)(nil),               // 26: skep.log.v1.Event
-	(*Record)(nil),              // 27: skep.log.v1.Record
-	(*SnapshotHeader)(nil),      // 28: skep.log.v1.SnapshotHeader
-	(*ReleasedAddress)(nil),     // 29: skep.log.v1.ReleasedAddress
-	(*SnapshotEnd)(nil),         // 30: skep.log.v1.SnapshotEnd
-	(*CompletedRequest)(nil),    // 31: skep.log.v1.CompletedRequest
-	(*Manifest)(nil),            // 32: skep.log.v1.Manifest
-	(*Keyring)(nil),             // 33: skep.log.v1.Keyring
-	(*KeyringEntry)(nil),        // 34: skep.log.v1.KeyringEntry
-	(*WALMetadata)(nil),         // 35: skep.log.v1.WALMetadata
-	(*HighWaterMark)(nil),       // 36: skep.log.v1.HighWaterMark
-	nil,                         // 37: skep.log.v1.Event.AttributesEntry
-	(*AuditObject)(nil),         // 38: skep.log.v1.AuditObject
-	(*ServiceAudit)(nil),        // 39: skep.log.v1.ServiceAudit
-	(v1.TaskState)(0),           // 40: skep.model.v1.TaskState
-	(*v1.Attachment)(nil),       // 41: skep.model.v1.Attachment
-	(*v1.Volume)(nil),           // 42: skep.model.v1.Volume
-	(v1.TaskRole)(0),            // 43: skep.model.v1.TaskRole
-	(*v1.SlotMemory)(nil),       // 44: skep.model.v1.SlotMemory
-	(*v1.Cluster)(nil),          // 45: skep.model.v1.Cluster
-	(*v1.Node)(nil),             // 46: skep.model.v1.Node
-	(*v1.Member)(nil),           // 47: skep.model.v1.Member
-	(*v1.Service)(nil),          // 48: skep.model.v1.Service
-	(*v1.Revision)(nil),         // 49: skep.model.v1.Revision
-	(*v1.Task)(nil),             // 50: skep.model.v1.Task
-	(*v1.Claim)(nil),            // 51: skep.model.v1.Claim
-	(*v1.User)(nil),             // 52: skep.model.v1.User
-	(*v1.JoinToken)(nil),        // 53: skep.model.v1.JoinToken
-	(*v1.Network)(nil),          // 54: skep.model.v1.Network
-	(*v1.File)(nil),             // 55: skep.model.v1.File
-	(*v1.NodeFailure)(nil),      // 56: skep.model.v1.NodeFailure
-	(*v1.Team)(nil),             // 57: skep.model.v1.Team
-	(*v1.Issuer)(nil),           // 58: skep.model.v1.Issuer
-	(*LeaseEnded)(nil),          // 59: skep.log.v1.LeaseEnded
-	(*v1.ClusterVolume)(nil),    // 60: skep.model.v1.ClusterVolume
-	(*v1.TaskStatus)(nil),       // 61: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),       // 62: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil),  // 63: skep.model.v1.NodeDescription
-	(*v1.VolumeGeneration)(nil), // 64: skep.model.v1.VolumeGeneration
-	(v1.Role)(0),                // 65: skep.model.v1.Role
+	(Kind)(0),                     // 0: skep.log.v1.Kind
+	(*Sealed)(nil),                // 1: skep.log.v1.Sealed
+	(*Entry)(nil),                 // 2: skep.log.v1.Entry
+	(*Transaction)(nil),           // 3: skep.log.v1.Transaction
+	(*Initiator)(nil),             // 4: skep.log.v1.Initiator
+	(*AuditEvent)(nil),            // 5: skep.log.v1.AuditEvent
+	(*AuditSignature)(nil),        // 6: skep.log.v1.AuditSignature
+	(*Request)(nil),               // 7: skep.log.v1.Request
+	(*Unit)(nil),                  // 8: skep.log.v1.Unit
+	(*ServicePlan)(nil),           // 9: skep.log.v1.ServicePlan
+	(*PlacementNode)(nil),         // 10: skep.log.v1.PlacementNode
+	(*SlotPlan)(nil),              // 11: skep.log.v1.SlotPlan
+	(*TaskUpdate)(nil),            // 12: skep.log.v1.TaskUpdate
+	(*TaskCreate)(nil),            // 13: skep.log.v1.TaskCreate
+	(*Expect)(nil),                // 14: skep.log.v1.Expect
+	(*Operation)(nil),             // 15: skep.log.v1.Operation
+	(*RaiseFeatureLevel)(nil),     // 16: skep.log.v1.RaiseFeatureLevel
+	(*HashState)(nil),             // 17: skep.log.v1.HashState
+	(*Delete)(nil),                // 18: skep.log.v1.Delete
+	(*Decide)(nil),                // 19: skep.log.v1.Decide
+	(*Report)(nil),                // 20: skep.log.v1.Report
+	(*Reports)(nil),               // 21: skep.log.v1.Reports
+	(*TaskObservation)(nil),       // 22: skep.log.v1.TaskObservation
+	(*NodeObservation)(nil),       // 23: skep.log.v1.NodeObservation
+	(*NodeRole)(nil),              // 24: skep.log.v1.NodeRole
+	(*NodeNumber)(nil),            // 25: skep.log.v1.NodeNumber
+	(*Event)(nil),                 // 26: skep.log.v1.Event
+	(*Record)(nil),                // 27: skep.log.v1.Record
+	(*SnapshotHeader)(nil),        // 28: skep.log.v1.SnapshotHeader
+	(*ReleasedAddress)(nil),       // 29: skep.log.v1.ReleasedAddress
+	(*SnapshotEnd)(nil),           // 30: skep.log.v1.SnapshotEnd
+	(*CompletedRequest)(nil),      // 31: skep.log.v1.CompletedRequest
+	(*Manifest)(nil),              // 32: skep.log.v1.Manifest
+	(*Keyring)(nil),               // 33: skep.log.v1.Keyring
+	(*KeyringEntry)(nil),          // 34: skep.log.v1.KeyringEntry
+	(*WALMetadata)(nil),           // 35: skep.log.v1.WALMetadata
+	(*HighWaterMark)(nil),         // 36: skep.log.v1.HighWaterMark
+	nil,                           // 37: skep.log.v1.Event.AttributesEntry
+	(*AuditObject)(nil),           // 38: skep.log.v1.AuditObject
+	(*ServiceAudit)(nil),          // 39: skep.log.v1.ServiceAudit
+	(v1.TaskState)(0),             // 40: skep.model.v1.TaskState
+	(*v1.Attachment)(nil),         // 41: skep.model.v1.Attachment
+	(*v1.Volume)(nil),             // 42: skep.model.v1.Volume
+	(v1.TaskRole)(0),              // 43: skep.model.v1.TaskRole
+	(*v1.SlotMemory)(nil),         // 44: skep.model.v1.SlotMemory
+	(*v1.Cluster)(nil),            // 45: skep.model.v1.Cluster
+	(*v1.Node)(nil),               // 46: skep.model.v1.Node
+	(*v1.Member)(nil),             // 47: skep.model.v1.Member
+	(*v1.Service)(nil),            // 48: skep.model.v1.Service
+	(*v1.Revision)(nil),           // 49: skep.model.v1.Revision
+	(*v1.Task)(nil),               // 50: skep.model.v1.Task
+	(*v1.Claim)(nil),              // 51: skep.model.v1.Claim
+	(*v1.User)(nil),               // 52: skep.model.v1.User
+	(*v1.JoinToken)(nil),          // 53: skep.model.v1.JoinToken
+	(*v1.Network)(nil),            // 54: skep.model.v1.Network
+	(*v1.File)(nil),               // 55: skep.model.v1.File
+	(*v1.NodeFailure)(nil),        // 56: skep.model.v1.NodeFailure
+	(*v1.Team)(nil),               // 57: skep.model.v1.Team
+	(*v1.Issuer)(nil),             // 58: skep.model.v1.Issuer
+	(*LeaseEnded)(nil),            // 59: skep.log.v1.LeaseEnded
+	(*v1.ClusterVolume)(nil),      // 60: skep.model.v1.ClusterVolume
+	(*v1.Deployment)(nil),         // 61: skep.model.v1.Deployment
+	(*v1.DeploymentProgress)(nil), // 62: skep.model.v1.DeploymentProgress
+	(*v1.TaskStatus)(nil),         // 63: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),         // 64: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil),    // 65: skep.model.v1.NodeDescription
+	(*v1.VolumeGeneration)(nil),   // 66: skep.model.v1.VolumeGeneration
+	(v1.Role)(0),                  // 67: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -4033,45 +4093,48 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	26, // 48: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
 	59, // 49: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
 	60, // 50: skep.log.v1.Operation.put_cluster_volume:type_name -> skep.model.v1.ClusterVolume
-	0,  // 51: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	40, // 52: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	61, // 53: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 54: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
-	40, // 55: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	61, // 56: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	62, // 57: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	63, // 58: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	64, // 59: skep.log.v1.NodeObservation.volume_generations:type_name -> skep.model.v1.VolumeGeneration
-	65, // 60: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 61: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 62: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	45, // 63: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	46, // 64: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	47, // 65: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	48, // 66: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	49, // 67: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	50, // 68: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	51, // 69: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 70: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 71: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	52, // 72: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	53, // 73: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	54, // 74: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 75: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	55, // 76: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	42, // 77: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	56, // 78: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	57, // 79: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
-	58, // 80: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
-	60, // 81: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
-	41, // 82: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 83: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 84: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	85, // [85:85] is the sub-list for method output_type
-	85, // [85:85] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	61, // 51: skep.log.v1.Operation.put_deployment:type_name -> skep.model.v1.Deployment
+	62, // 52: skep.log.v1.Operation.deployment_progress:type_name -> skep.model.v1.DeploymentProgress
+	0,  // 53: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	40, // 54: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	63, // 55: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 56: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
+	40, // 57: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	63, // 58: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	64, // 59: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	65, // 60: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	66, // 61: skep.log.v1.NodeObservation.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	67, // 62: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 63: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 64: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	45, // 65: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	46, // 66: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	47, // 67: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	48, // 68: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	49, // 69: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	50, // 70: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	51, // 71: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 72: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 73: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	52, // 74: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	53, // 75: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	54, // 76: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 77: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	55, // 78: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	42, // 79: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	56, // 80: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	57, // 81: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
+	58, // 82: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
+	60, // 83: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	61, // 84: skep.log.v1.Record.deployment:type_name -> skep.model.v1.Deployment
+	41, // 85: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 86: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 87: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	88, // [88:88] is the sub-list for method output_type
+	88, // [88:88] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }
@@ -4111,6 +4174,8 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_Event)(nil),
 		(*Operation_LeaseEnded)(nil),
 		(*Operation_PutClusterVolume)(nil),
+		(*Operation_PutDeployment)(nil),
+		(*Operation_DeploymentProgress)(nil),
 	}
 	file_skep_log_v1_log_proto_msgTypes[18].OneofWrappers = []any{}
 	file_skep_log_v1_log_proto_msgTypes[21].OneofWrappers = []any{}
@@ -4136,6 +4201,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Record_Team)(nil),
 		(*Record_Issuer)(nil),
 		(*Record_ClusterVolume)(nil),
+		(*Record_Deployment)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

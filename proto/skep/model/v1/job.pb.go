@@ -531,6 +531,53 @@ func (x *JobRun) GetLeftOutReasons() []string {
 	return nil
 }
 
+// DeployedJob is set for a job whose schedule comes from a stack file, so that a later file without the schedule removes it.
+type DeployedJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With run-on-deploy: number of the first run that has the deployed settings. The revision of a run would not do, because a
+	// rotation changes the revision too. 0: the job does not have run-on-deploy.
+	FirstRun      uint64 `protobuf:"varint,1,opt,name=first_run,json=firstRun,proto3" json:"first_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeployedJob) Reset() {
+	*x = DeployedJob{}
+	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeployedJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeployedJob) ProtoMessage() {}
+
+func (x *DeployedJob) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeployedJob.ProtoReflect.Descriptor instead.
+func (*DeployedJob) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_job_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DeployedJob) GetFirstRun() uint64 {
+	if x != nil {
+		return x.FirstRun
+	}
+	return 0
+}
+
 // OneOff marks a job that runs one command with the settings of a service. It never gets a second task.
 type OneOff struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -547,7 +594,7 @@ type OneOff struct {
 
 func (x *OneOff) Reset() {
 	*x = OneOff{}
-	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	mi := &file_skep_model_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -559,7 +606,7 @@ func (x *OneOff) String() string {
 func (*OneOff) ProtoMessage() {}
 
 func (x *OneOff) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	mi := &file_skep_model_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -572,7 +619,7 @@ func (x *OneOff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OneOff.ProtoReflect.Descriptor instead.
 func (*OneOff) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_skep_model_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OneOff) GetSource() []byte {
@@ -638,7 +685,9 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\x04late\x18\b \x01(\bR\x04late\x12\x19\n" +
 	"\bleft_out\x18\t \x01(\x04R\aleftOut\x12(\n" +
 	"\x10left_out_reasons\x18\n" +
-	" \x03(\tR\x0eleftOutReasons\"\x84\x01\n" +
+	" \x03(\tR\x0eleftOutReasons\"*\n" +
+	"\vDeployedJob\x12\x1b\n" +
+	"\tfirst_run\x18\x01 \x01(\x04R\bfirstRun\"\x84\x01\n" +
 	"\x06OneOff\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\fR\x06source\x12\x1f\n" +
 	"\vsource_name\x18\x02 \x01(\tR\n" +
@@ -672,7 +721,7 @@ func file_skep_model_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_skep_model_v1_job_proto_goTypes = []any{
 	(ScheduleOverlap)(0),  // 0: skep.model.v1.ScheduleOverlap
 	(JobRunState)(0),      // 1: skep.model.v1.JobRunState
@@ -681,7 +730,8 @@ var file_skep_model_v1_job_proto_goTypes = []any{
 	(*Schedule)(nil),      // 4: skep.model.v1.Schedule
 	(*JobStatus)(nil),     // 5: skep.model.v1.JobStatus
 	(*JobRun)(nil),        // 6: skep.model.v1.JobRun
-	(*OneOff)(nil),        // 7: skep.model.v1.OneOff
+	(*DeployedJob)(nil),   // 7: skep.model.v1.DeployedJob
+	(*OneOff)(nil),        // 8: skep.model.v1.OneOff
 }
 var file_skep_model_v1_job_proto_depIdxs = []int32{
 	0, // 0: skep.model.v1.Schedule.overlap:type_name -> skep.model.v1.ScheduleOverlap
@@ -706,7 +756,7 @@ func file_skep_model_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_job_proto_rawDesc), len(file_skep_model_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

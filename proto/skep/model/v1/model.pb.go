@@ -6405,8 +6405,10 @@ type Service struct {
 	// Ids of the nodes that may still admit clients that a change of the ports, or the removal of the service, has excluded. The
 	// change lists the nodes, and the leader removes each node that confirms the change. From feature level 7.
 	UnconfirmedNodes [][]byte `protobuf:"bytes,48,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// What the deployments of a stack remember about a job with a schedule. From feature level 7.
+	DeployedJob   *DeployedJob `protobuf:"bytes,49,opt,name=deployed_job,json=deployedJob,proto3" json:"deployed_job,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -6610,6 +6612,13 @@ func (x *Service) GetDefaultPins() map[string]bool {
 func (x *Service) GetUnconfirmedNodes() [][]byte {
 	if x != nil {
 		return x.UnconfirmedNodes
+	}
+	return nil
+}
+
+func (x *Service) GetDeployedJob() *DeployedJob {
+	if x != nil {
+		return x.DeployedJob
 	}
 	return nil
 }
@@ -9983,7 +9992,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x8e\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xcd\n" +
 	"\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
@@ -10011,7 +10020,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x12)\n" +
 	"\x10previous_release\x18. \x01(\x04R\x0fpreviousRelease\x12J\n" +
 	"\fdefault_pins\x18/ \x03(\v2'.skep.model.v1.Service.DefaultPinsEntryR\vdefaultPins\x12+\n" +
-	"\x11unconfirmed_nodes\x180 \x03(\fR\x10unconfirmedNodes\x1aB\n" +
+	"\x11unconfirmed_nodes\x180 \x03(\fR\x10unconfirmedNodes\x12=\n" +
+	"\fdeployed_job\x181 \x01(\v2\x1a.skep.model.v1.DeployedJobR\vdeployedJob\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a>\n" +
@@ -10618,18 +10628,19 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*TaskMove)(nil),             // 134: skep.model.v1.TaskMove
 	(*ImageProof)(nil),           // 135: skep.model.v1.ImageProof
 	(*OneOff)(nil),               // 136: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 137: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 138: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 139: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 140: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 141: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 142: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 143: skep.model.v1.Device
-	(BindRecursion)(0),           // 144: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 145: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 146: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 147: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 148: skep.model.v1.Readiness
+	(*DeployedJob)(nil),          // 137: skep.model.v1.DeployedJob
+	(*ReplicatedJob)(nil),        // 138: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 139: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 140: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 141: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 142: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 143: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 144: skep.model.v1.Device
+	(BindRecursion)(0),           // 145: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 146: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 147: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 148: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 149: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10733,76 +10744,77 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	74,  // 98: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
 	136, // 99: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
 	111, // 100: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
-	112, // 101: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	78,  // 102: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	79,  // 103: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	137, // 104: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	138, // 105: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	80,  // 106: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	80,  // 107: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	81,  // 108: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 109: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	77,  // 110: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	139, // 111: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 112: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 113: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 114: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 115: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 116: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 117: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 118: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	84,  // 119: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	88,  // 120: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	58,  // 121: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	86,  // 122: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	87,  // 123: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	85,  // 124: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	77,  // 125: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	69,  // 126: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	69,  // 127: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	140, // 128: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	141, // 129: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	113, // 130: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	91,  // 131: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	114, // 132: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	90,  // 133: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	89,  // 134: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	142, // 135: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	143, // 136: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 137: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 138: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	115, // 139: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	116, // 140: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	144, // 141: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	92,  // 142: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 143: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 144: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	94,  // 145: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	72,  // 146: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	145, // 147: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	146, // 148: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 149: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	147, // 150: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	148, // 151: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 152: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 153: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	64,  // 154: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	64,  // 155: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	97,  // 156: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	96,  // 157: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	117, // 158: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 159: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 160: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 161: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	118, // 162: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	99,  // 163: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 164: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 165: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	166, // [166:166] is the sub-list for method output_type
-	166, // [166:166] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	137, // 101: skep.model.v1.Service.deployed_job:type_name -> skep.model.v1.DeployedJob
+	112, // 102: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	78,  // 103: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	79,  // 104: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	138, // 105: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	139, // 106: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	80,  // 107: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	80,  // 108: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	81,  // 109: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 110: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	77,  // 111: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	140, // 112: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 113: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 114: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 115: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 116: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 117: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 118: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 119: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	84,  // 120: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	88,  // 121: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	58,  // 122: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	86,  // 123: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	87,  // 124: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	85,  // 125: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	77,  // 126: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	69,  // 127: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	69,  // 128: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	141, // 129: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	142, // 130: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	113, // 131: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	91,  // 132: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	114, // 133: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	90,  // 134: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	89,  // 135: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	143, // 136: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	144, // 137: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 138: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 139: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	115, // 140: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	116, // 141: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	145, // 142: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	92,  // 143: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 144: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 145: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	94,  // 146: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	72,  // 147: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	146, // 148: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	147, // 149: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 150: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	148, // 151: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	149, // 152: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 153: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 154: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	64,  // 155: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	64,  // 156: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	97,  // 157: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	96,  // 158: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	117, // 159: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 160: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 161: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 162: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	118, // 163: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	99,  // 164: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 165: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 166: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	167, // [167:167] is the sub-list for method output_type
+	167, // [167:167] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
