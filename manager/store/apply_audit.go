@@ -112,6 +112,9 @@ func (s *state) changedObjects(before *state, changes []Change, audits []*logv1.
 		if !known(c.Kind) || kinds[c.Kind].describe == nil || seen[objectKey(c.Kind, c.Key)] {
 			continue
 		}
+		if s.isQuietDeploymentChange(c) {
+			continue
+		}
 		if seen[objectKey(c.Kind, c.Key)] = true; len(out) >= maxObjectsPerRecord {
 			more++
 			continue

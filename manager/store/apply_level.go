@@ -76,6 +76,13 @@ func unknownInOperation(op *logv1.Operation) string {
 		m = op.LeaseEnded
 	case *logv1.Operation_NodeNumber:
 		m = op.NodeNumber
+	case *logv1.Operation_DeploymentProgress:
+		m = op.DeploymentProgress
+		for _, step := range op.DeploymentProgress.GetSteps() {
+			if len(step.ProtoReflect().GetUnknown()) > 0 {
+				m = step
+			}
+		}
 	}
 	if m != nil && len(m.ProtoReflect().GetUnknown()) > 0 {
 		return fmt.Sprintf("has a field of a later version in %s", m.ProtoReflect().Descriptor().Name())

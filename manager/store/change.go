@@ -15,7 +15,7 @@ type Change struct {
 	// They are also set after a deletion.
 	Service, Node id.ID
 	Deleted       bool
-	// Observed reports that only the observed state of a task changed.
+	// Observed reports that only the observed state of a task changed, or only the steps of a deployment.
 	Observed bool
 	// Was is the previous version of a task; nil for a new task and for other objects.
 	Was *Task
@@ -25,7 +25,7 @@ type Change struct {
 	Initiator *logv1.Initiator
 }
 
-// ID returns the id in Key for a task, service, node, user, token or the cluster. For a
+// ID returns the id in Key for a task, service, node, user, token, deployment or the cluster. For a
 // revision it returns the id of its service, for other kinds zero.
 func (c Change) ID() id.ID {
 	if c.Kind == KindRevision {

@@ -192,6 +192,8 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.clusterVolumes.set(r.ClusterVolume)
 	case *logv1.Record_Issuer:
 		s.issuers.set(r.Issuer)
+	case *logv1.Record_Deployment:
+		s.deployments.set(r.Deployment)
 	case *logv1.Record_ReleasedAddress:
 		for _, a := range AttachmentsFromProto([]*modelv1.Attachment{r.ReleasedAddress.GetAttachment()}) {
 			s.addresses.set(&AddressHolder{Attachment: a, Owner: id.Of(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})

@@ -74,6 +74,7 @@ func full(t testing.TB) *Store {
 	must(t, s, opDelete(KindTask, num(21).Bytes())) // its address is released
 	must(t, s, &logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}},
 		opDisk(func(v *modelv1.ClusterVolume) { v.Spec.Secrets, v.Attachments[0].Node = nil, node2.Bytes() }))
+	must(t, s, opDeployment(deployment(803, "shop", 1)))
 	tx := transaction(unit(opNode(num(3))))
 	tx.Request = &logv1.Request{Caller: "c", Id: []byte("i"), Hash: []byte("h"), Objects: [][]byte{num(3).Bytes()}}
 	tx.Initiator = &logv1.Initiator{Who: "user:alice", Method: "UpdateNode"}

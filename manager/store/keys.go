@@ -34,6 +34,8 @@ const (
 	KindIssuer = logv1.Kind_KIND_ISSUER
 	// KindClusterVolume exists from feature level 5.
 	KindClusterVolume = logv1.Kind_KIND_CLUSTER_VOLUME
+	// KindDeployment exists from feature level 7.
+	KindDeployment = logv1.Kind_KIND_DEPLOYMENT
 	// KindNote is the kind of a Change that carries a Note.
 	KindNote = logv1.Kind_KIND_NOTE
 	// KindAudit is the kind of a Change that reports new audit records.

@@ -242,6 +242,19 @@ var kinds = [...]kind{
 			})
 		},
 	},
+	KindDeployment: {
+		name:    "deployment",
+		version: func(s *state, key []byte) uint64 { return s.deployment(key).GetMeta().GetVersion() },
+		describe: func(old, now *state, key []byte) (name string, w changeText) {
+			w.deployment(old.deployment(key), now.deployment(key))
+			return now.deployment(key).GetStack(), w
+		},
+		encode: func(e *encoder, s *state) {
+			each(e, s.deployments.all(), func(v *modelv1.Deployment) *logv1.Record {
+				return &logv1.Record{Record: &logv1.Record_Deployment{Deployment: v}}
+			})
+		},
+	},
 }
 
 // fileKind returns the description of secrets or configs.

@@ -69,6 +69,10 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.putClusterVolume(op.PutClusterVolume)
 	case *logv1.Operation_PutIssuer:
 		return s.putIssuer(op.PutIssuer)
+	case *logv1.Operation_PutDeployment:
+		return s.putDeployment(op.PutDeployment)
+	case *logv1.Operation_DeploymentProgress:
+		return s.advanceDeployment(op.DeploymentProgress)
 	case *logv1.Operation_NodeNumber:
 		return s.setNodeNumber(op.NodeNumber)
 	case *logv1.Operation_RaiseFeatureLevel:
@@ -122,6 +126,7 @@ func (s *state) putCluster(c *modelv1.Cluster) *Conflict {
 	s.replaceCluster(c)
 	if c.GetHistoryIndex() > old.GetHistoryIndex() {
 		s.restoreClusterVolumes()
+		s.restoreDeployments()
 	}
 	return nil
 }
@@ -279,6 +284,9 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 	case KindIssuer:
 		s.removeIssuer(id.Of(d.GetKey()))
 		return nil
+	case KindDeployment:
+		s.removeDeployment(id.Of(d.GetKey()))
+		return nil
 	case KindNode, KindService:
 		return s.removeOwner(d)
 	}
@@ -343,7 +351,7 @@ func (s *state) dropClaim(c *modelv1.Claim) {
 		return
 	}
 	if x, ok := usedObject(c); ok && s.file(x[:]).GetRemoving() {
-		_ = s.removeFile(x) // a conflict means that another service has a claim
+		_ = s.removeFile(x) // a conflict means that another service or deployment has a claim
 	}
 }
 

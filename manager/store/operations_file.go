@@ -44,8 +44,8 @@ func WithoutData(f *modelv1.File) *modelv1.File {
 
 // putFile writes a secret or config. Its kind, name and data never change, so the operation has data only for a new one. Its
 // number changes only when it gets the name again. The removal does not start while a service uses the file, unless a
-// deployment has replaced it. While revisions use a removed file, it stays without a name, and dropClaim deletes it after the
-// last of them.
+// deployment has replaced it. While revisions or the records of deployments use a removed file, it stays without a name, and
+// dropClaim deletes it after the last of them.
 func (s *state) putFile(f *modelv1.File) *Conflict {
 	kind := KindOfFile(f.GetKind())
 	if kind == 0 {
@@ -114,7 +114,7 @@ func (s *state) targetTemplate(svc *modelv1.Service) *modelv1.TaskTemplate {
 
 func fileChange(f *modelv1.File) Change { return Change{Kind: KindOfFile(f.GetKind()), Key: f.GetId()} }
 
-// removeFile deletes a secret or config and its name, unless a service or a cluster volume uses it.
+// removeFile deletes a secret or config and its name, unless a service, a deployment or a cluster volume uses it.
 func (s *state) removeFile(x id.ID) *Conflict {
 	f := s.file(x[:])
 	if f == nil {

@@ -68,6 +68,7 @@ func (sc teamScope) snapshot() *Snapshot {
 	s.files = all.files.where(func(f *modelv1.File) bool { return sc.owns(f.GetSpec().GetName()) })
 	s.clusterVolumes = all.clusterVolumes.where(func(v *modelv1.ClusterVolume) bool { return sc.owns(v.GetSpec().GetName()) })
 	s.volumes = all.volumes.where(func(v *modelv1.Volume) bool { return sc.owns(v.GetName()) })
+	s.deployments = all.deployments.where(func(d *modelv1.Deployment) bool { return sc.owns(d.GetStack()) })
 	s.networks = all.networks.where(func(n *modelv1.Network) bool {
 		return slices.ContainsFunc(sc.teams, func(t *modelv1.TeamSpec) bool { return teamspec.MayJoin(t, n.GetSpec().GetName()) })
 	})
@@ -104,7 +105,8 @@ func clusterForTeams(c *modelv1.Cluster) *modelv1.Cluster {
 	}
 }
 
-// nameOf returns the name of the object with an id, if it is of a kind that teams own. Otherwise it returns "".
+// nameOf returns the name of the object with an id, if it is of a kind that teams own. Otherwise it returns "". A
+// deployment has the name of its stack.
 func (s *state) nameOf(key []byte) string {
 	if svc := s.service(key); svc != nil {
 		return svc.GetSpec().GetName()
@@ -117,6 +119,9 @@ func (s *state) nameOf(key []byte) string {
 	}
 	if v := s.volume(key); v != nil {
 		return v.GetName()
+	}
+	if d := s.deployment(key); d != nil {
+		return d.GetStack()
 	}
 	return s.team(key).GetSpec().GetName()
 }
@@ -161,12 +166,17 @@ func objectOfOperation(op *logv1.Operation) []byte {
 		return op.PutFile.GetId()
 	case *logv1.Operation_PutVolume:
 		return op.PutVolume.GetId()
+	case *logv1.Operation_PutDeployment:
+		return op.PutDeployment.GetId()
+	case *logv1.Operation_DeploymentProgress:
+		return op.DeploymentProgress.GetDeployment()
 	case *logv1.Operation_Claim:
 		return ownerUnlessStack(op.Claim)
 	case *logv1.Operation_Release:
 		return ownerUnlessStack(op.Release)
 	case *logv1.Operation_Delete:
-		if kind := op.Delete.GetKind(); kind == KindSecret || kind == KindConfig || kind == KindVolume {
+		switch op.Delete.GetKind() {
+		case KindSecret, KindConfig, KindVolume, KindDeployment:
 			return op.Delete.GetKey()
 		}
 	}

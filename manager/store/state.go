@@ -37,6 +37,9 @@ const (
 	clusterVolumeByName    = 1
 	// revisionWithCertifiedHostname has only the revisions with an identity and a host name.
 	revisionWithCertifiedHostname = 1
+	deploymentByStack             = 1
+	// deploymentOpen has only the deployments that are running or await a promotion.
+	deploymentOpen = 2
 )
 
 // state contains all objects at one index. A published state is read-only. One goroutine
@@ -62,6 +65,7 @@ type state struct {
 	issuers   table[*modelv1.Issuer]
 
 	clusterVolumes table[*modelv1.ClusterVolume]
+	deployments    table[*modelv1.Deployment]
 	addresses      table[*AddressHolder]
 	answered       table[*logv1.CompletedRequest]
 	taskCounts     table[*serviceTasks]
@@ -97,6 +101,7 @@ func newState() *state {
 		issuers:   newTable(issuerOrder),
 
 		clusterVolumes: newTable(clusterVolumeOrders()...),
+		deployments:    newTable(deploymentOrders()...),
 		addresses:      newTable(addressOrders()...),
 		answered:       newTable(answeredOrders()...),
 		taskCounts:     newTable(serviceTaskOrders()...),
@@ -111,6 +116,7 @@ func (s *state) fork() *state {
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
 		failures: s.failures.fork(), teams: s.teams.fork(), issuers: s.issuers.fork(), clusterVolumes: s.clusterVolumes.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
+		deployments: s.deployments.fork(),
 	}
 }
 
