@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	imageregistry "github.com/skep-project/skep/cli/registry"
+	"github.com/skep-project/skep/internal/imageref"
 )
 
 // helperPrefix begins the names of all programs that speak the protocol of Docker's credential helpers.
@@ -26,7 +26,7 @@ func credentialHelpers(values []string) (map[string]string, error) {
 		case strings.Contains(helper, "/") && !filepath.IsAbs(helper):
 			return nil, iostreams.UsageError("registry-helper %q: want the helper as a name in PATH or as an absolute path", value)
 		}
-		images := imageregistry.Of(registry + "/image")
+		images := imageref.Registry(registry + "/image")
 		if images == "" || images != registry && registry != "index.docker.io" {
 			return nil, iostreams.UsageError("registry-helper %q: want the registry as in the names of its images, for example registry.example.com:5000 or docker.io", value)
 		}

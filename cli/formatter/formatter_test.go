@@ -2,10 +2,8 @@ package formatter_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
-	"testing/quick"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,23 +14,6 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-func TestCompareNatural(t *testing.T) {
-	t.Parallel()
-	want := []string{"", "dev", "dev1", "dev01", "dev2", "dev10", "dev10a", "web.2", "web.10", "web.100000000000000000000000"}
-	got := slices.Clone(want)
-	slices.Reverse(got)
-	slices.SortFunc(got, formatter.CompareNatural)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("order differs (-want +got):\n%s", diff)
-	}
-	turned := func(a, b string) bool {
-		return formatter.CompareNatural(a, b) == -formatter.CompareNatural(b, a) && formatter.CompareNatural(a, a) == 0
-	}
-	if err := quick.Check(turned, nil); err != nil {
-		t.Error(err)
-	}
-}
 
 func TestAlignWideCharacters(t *testing.T) {
 	t.Parallel()
@@ -125,32 +106,6 @@ func TestPublishedPortsAreJoinedToRanges(t *testing.T) {
 	} {
 		if got := formatter.Ports(tt.ports); got != tt.want {
 			t.Errorf("Ports(%v) = %q, want %q", tt.ports, got, tt.want)
-		}
-	}
-}
-
-func TestImage(t *testing.T) {
-	t.Parallel()
-	const digest = "@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
-	for _, tt := range []struct {
-		in    string
-		whole bool
-		want  string
-	}{
-		{"docker.io/library/alpine:3", false, "alpine:3"},
-		{"docker.io/library/alpine:3" + digest, false, "alpine:3"},
-		{"docker.io/library/alpine:3" + digest, true, "alpine:3" + digest},
-		{"registry.example/a/b" + digest, false, "registry.example/a/b" + digest},
-		{"registry.example:5000/b" + digest, false, "registry.example:5000/b" + digest},
-		{"registry.example/library/b:1", false, "registry.example/library/b:1"},
-		{"docker.io/grafana/loki:3", false, "grafana/loki:3"},
-		{"docker.io/library/a/b:3", false, "library/a/b:3"},
-		{"index.docker.io/library/alpine", false, "alpine"},
-		{"library/alpine", false, "alpine"},
-		{"Not An Image", false, "Not An Image"},
-	} {
-		if got := formatter.Image(tt.in, tt.whole); got != tt.want {
-			t.Errorf("Image(%q, %v) = %q, want %q", tt.in, tt.whole, got, tt.want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -16,6 +17,6 @@ func NodeName(n *modelv1.Node) string {
 // SortNodes sorts nodes by name.
 func SortNodes(nodes []*controlv1.NodeView) {
 	slices.SortStableFunc(nodes, func(a, b *controlv1.NodeView) int {
-		return CompareNatural(NodeName(a.GetNode()), NodeName(b.GetNode()))
+		return natural.Compare(NodeName(a.GetNode()), NodeName(b.GetNode()))
 	})
 }

@@ -20,7 +20,7 @@ type PortRange struct{ first, last *modelv1.PublishedPort }
 func PortRanges(ports []*modelv1.PublishedPort) (out []PortRange) {
 	ports = slices.Clone(ports)
 	slices.SortFunc(ports, func(a, b *modelv1.PublishedPort) int {
-		return cmp.Or(cmp.Compare(PortProtocol(a.GetProtocol()), PortProtocol(b.GetProtocol())), cmp.Compare(a.GetPublished(), b.GetPublished()), cmp.Compare(a.GetTarget(), b.GetTarget()))
+		return cmp.Or(cmp.Compare(portspec.ProtocolName(a.GetProtocol()), portspec.ProtocolName(b.GetProtocol())), cmp.Compare(a.GetPublished(), b.GetPublished()), cmp.Compare(a.GetTarget(), b.GetTarget()))
 	})
 	for _, p := range ports {
 		if n := len(out); n > 0 && out[n-1].precedes(p) {
@@ -34,7 +34,7 @@ func PortRanges(ports []*modelv1.PublishedPort) (out []PortRange) {
 
 // precedes reports whether p continues the range.
 func (r PortRange) precedes(p *modelv1.PublishedPort) bool {
-	if PortProtocol(p.GetProtocol()) != r.Protocol() || p.GetPublished() != r.last.GetPublished()+1 {
+	if portspec.ProtocolName(p.GetProtocol()) != r.Protocol() || p.GetPublished() != r.last.GetPublished()+1 {
 		return false
 	}
 	if !slices.Equal(p.GetFrom(), r.last.GetFrom()) {
@@ -53,7 +53,7 @@ func (r PortRange) Published() string { return span(r.first.GetPublished(), r.la
 func (r PortRange) Target() string { return span(r.first.GetTarget(), r.last.GetTarget()) }
 
 // Protocol returns tcp or udp.
-func (r PortRange) Protocol() string { return PortProtocol(r.first.GetProtocol()) }
+func (r PortRange) Protocol() string { return portspec.ProtocolName(r.first.GetProtocol()) }
 
 // From returns the clients that may connect, or nil if all may.
 func (r PortRange) From() []string { return r.first.GetFrom() }
@@ -71,12 +71,6 @@ func span(first, last uint32) string {
 		return fmt.Sprint(first)
 	}
 	return fmt.Sprintf("%d-%d", first, last)
-}
-
-// PortProtocol returns tcp or udp.
-func PortProtocol(p modelv1.PortProtocol) string {
-	p = cmp.Or(p, modelv1.PortProtocol_PORT_PROTOCOL_TCP)
-	return strings.ToLower(strings.TrimPrefix(p.String(), "PORT_PROTOCOL_"))
 }
 
 // Ports formats the published ports of a service as Docker does: "*:8000-8010->80-90/tcp, *:53->53/udp". The clients of a limited
@@ -129,7 +123,7 @@ func (h HostPorts) of(t *modelv1.Task) string {
 	}
 	var out []string
 	for _, p := range h[revision{string(t.GetService()), t.GetRevision()}] {
-		out = append(out, fmt.Sprintf("*:%d->%d/%s", p.GetPublished(), p.GetTarget(), PortProtocol(p.GetProtocol()))+fromSuffix(p.GetFrom()))
+		out = append(out, fmt.Sprintf("*:%d->%d/%s", p.GetPublished(), p.GetTarget(), portspec.ProtocolName(p.GetProtocol()))+fromSuffix(p.GetFrom()))
 	}
 	return strings.Join(out, ",")
 }

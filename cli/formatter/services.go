@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/imageref"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicestatus"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -30,7 +31,7 @@ func ServiceRow(v *controlv1.ServiceView) Row {
 		"Name":     v.GetService().GetSpec().GetName(),
 		"Mode":     ServiceMode(v),
 		"Replicas": replicas(v),
-		"Image":    Image(v.GetTemplate().GetContainer().GetImage(), false),
+		"Image":    imageref.Short(v.GetTemplate().GetContainer().GetImage(), false),
 		"Ports":    servicePorts(v),
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/imageref"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -55,7 +57,7 @@ func TaskRows(tasks []*controlv1.TaskView, now int64, look TaskOptions) []Row {
 	slices.SortStableFunc(tasks, func(a, b *controlv1.TaskView) int {
 		return cmp.Or(
 			compareRuns(a.GetTask(), b.GetTask()),
-			CompareNatural(taskName(a, look.IDs), taskName(b, look.IDs)),
+			natural.Compare(taskName(a, look.IDs), taskName(b, look.IDs)),
 			cmp.Compare(historyRank(a), historyRank(b)),
 			cmp.Compare(b.GetTask().GetCreatedIndex(), a.GetTask().GetCreatedIndex()),
 			cmp.Compare(b.GetTask().GetCreatedAt(), a.GetTask().GetCreatedAt()),
@@ -99,7 +101,7 @@ func taskRow(t *controlv1.TaskView, now int64, look TaskOptions) Row {
 	return Row{
 		"ID":           digits,
 		"Name":         taskName(t, look.IDs),
-		"Image":        Image(t.GetImage(), look.NoTrunc),
+		"Image":        imageref.Short(t.GetImage(), look.NoTrunc),
 		"Node":         node,
 		"DesiredState": Title(taskstate.Name(desiredState(t.GetTask()))),
 		"CurrentState": currentState(t, now),

@@ -1,18 +1,15 @@
 package formatter
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"net/netip"
-	"path"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/distribution/reference"
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/containerip"
@@ -113,35 +110,6 @@ func CPUs(nano int64) string {
 	return fmt.Sprintf("%g", math.Round(float64(nano)/1e6)/1e3)
 }
 
-// Image returns the short form of an image reference, without the default registry. It
-// omits the digest unless digest is set or the image has no tag.
-//
-// It does not parse the reference, because that takes a tenth of the time of a list of services.
-func Image(image string, digest bool) string {
-	name, sum, hasDigest := strings.Cut(image, "@")
-	name = strings.TrimPrefix(strings.TrimPrefix(name, "index.docker.io/"), "docker.io/")
-	if strings.Count(name, "/") == 1 {
-		name = strings.TrimPrefix(name, "library/")
-	}
-	if hasTag := strings.Contains(path.Base(name), ":"); hasDigest && (digest || !hasTag) {
-		return name + "@" + sum
-	}
-	return name
-}
-
-// Repository splits an image reference into its short repository name and its tag.
-// Without a tag it returns "<none>", as Docker does.
-func Repository(image string) (repository, tag string) {
-	named, err := reference.ParseNormalizedNamed(image)
-	if err != nil {
-		return image, "<none>"
-	}
-	if tagged, ok := named.(reference.Tagged); ok {
-		return reference.FamiliarName(named), tagged.Tag()
-	}
-	return reference.FamiliarName(named), "<none>"
-}
-
 // Address returns an IP address as text, or "" for none.
 func Address(b []byte) string {
 	a, ok := netip.AddrFromSlice(b)
@@ -185,35 +153,6 @@ func Labels(m map[string]string) []string {
 	}
 	slices.Sort(out)
 	return out
-}
-
-// CompareNatural compares names with numbers by value: node-2 comes before node-10.
-func CompareNatural(a, b string) int {
-	for a != "" && b != "" {
-		na, nb := digits(a), digits(b)
-		if na == 0 || nb == 0 {
-			if a[0] != b[0] {
-				return cmp.Compare(a[0], b[0])
-			}
-			a, b = a[1:], b[1:]
-			continue
-		}
-		x, y := strings.TrimLeft(a[:na], "0"), strings.TrimLeft(b[:nb], "0")
-		if c := cmp.Or(cmp.Compare(len(x), len(y)), cmp.Compare(x, y), cmp.Compare(na, nb)); c != 0 {
-			return c
-		}
-		a, b = a[na:], b[nb:]
-	}
-	return cmp.Compare(len(a), len(b))
-}
-
-// digits returns the number of leading digits in s.
-func digits(s string) int {
-	n := 0
-	for n < len(s) && s[n] >= '0' && s[n] <= '9' {
-		n++
-	}
-	return n
 }
 
 // AwaitsRenewal reports whether an operator must allow the node's next certificate.

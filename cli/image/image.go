@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/imageref"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -38,7 +39,7 @@ func rows(s *iostreams.Streams, images []*localv1.Image) []formatter.Row {
 	now := s.Now().UnixNano()
 	out := make([]formatter.Row, 0, len(images))
 	for _, img := range images {
-		repository, tag := formatter.Repository(img.GetName())
+		repository, tag := imageref.Repository(img.GetName())
 		out = append(out, formatter.Row{
 			"Repository": repository, "Tag": tag, "Digest": img.GetDigest(), "Size": formatter.Bytes(img.GetSize()),
 			"Pulled": ago(img.GetPulledAt(), now), "Used": ago(img.GetUsedAt(), now), "Use": use(img),

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/imageref"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -110,7 +111,7 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 			errs = append(errs, fmt.Errorf("load images on %s: %w", n.name, err))
 		}
 		for _, img := range loaded {
-			if err := l.api.Streams().Println("%s: loaded %s", n.name, formatter.Image(img.GetName(), true)); err != nil {
+			if err := l.api.Streams().Println("%s: loaded %s", n.name, imageref.Short(img.GetName(), true)); err != nil {
 				return err
 			}
 		}
@@ -136,7 +137,7 @@ func (l loader) explainTrust(ctx context.Context, loaded []*controlv1.LoadedImag
 		return
 	}
 	for _, img := range loaded {
-		name, _, _ := strings.Cut(formatter.Image(img.GetName(), true), "@")
+		name, _, _ := strings.Cut(imageref.Short(img.GetName(), true), "@")
 		l.api.Streams().Info("services must name it as %s@%s, after: ctl image trust add %[1]s@%[2]s", name, img.GetDigest())
 	}
 }

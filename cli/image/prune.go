@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/imageref"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -41,7 +42,7 @@ func prune(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			for _, img := range removed.GetImages() {
-				if err := s.Println("%s", formatter.Image(img.GetName(), true)); err != nil {
+				if err := s.Println("%s", imageref.Short(img.GetName(), true)); err != nil {
 					return err
 				}
 			}

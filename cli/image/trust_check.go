@@ -14,6 +14,8 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/resolver"
+	"github.com/skep-project/skep/internal/imageref"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -76,7 +78,7 @@ type verdicts struct {
 func (v *verdicts) add(service string, found []*controlv1.ImageVerdict) {
 	for _, x := range found {
 		v.rows = append(v.rows, formatter.Row{
-			"Service": service, "Image": formatter.Image(x.GetImage(), true), "Trusted": strconv.FormatBool(x.GetTrusted()), "Reason": x.GetReason(),
+			"Service": service, "Image": imageref.Short(x.GetImage(), true), "Trusted": strconv.FormatBool(x.GetTrusted()), "Reason": x.GetReason(),
 		})
 		if !x.GetTrusted() {
 			v.untrusted++
@@ -109,7 +111,7 @@ func (v *verdicts) checkServices(ctx context.Context, api *conn.Conn, offline bo
 		return err
 	}
 	name := func(s *controlv1.ServiceView) string { return s.GetService().GetSpec().GetName() }
-	slices.SortFunc(services, func(a, b *controlv1.ServiceView) int { return formatter.CompareNatural(name(a), name(b)) })
+	slices.SortFunc(services, func(a, b *controlv1.ServiceView) int { return natural.Compare(name(a), name(b)) })
 	for _, s := range services {
 		found := s.GetImages()
 		if s.GetService().GetRemoving() {

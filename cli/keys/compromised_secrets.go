@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -36,7 +36,7 @@ func (r *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit
 		return nil
 	}
 	slices.SortFunc(secrets, func(a, b *modelv1.File) int {
-		return formatter.CompareNatural(a.GetSpec().GetName(), b.GetSpec().GetName())
+		return natural.Compare(a.GetSpec().GetName(), b.GetSpec().GetName())
 	})
 	services, err := conn.ListServices(ctx, r.api, nil)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/internal/natural"
 	shellword "github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -71,7 +72,7 @@ func (j *job) filterNodes(ctx context.Context, filter *controlv1.Filter) (nodes 
 	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListNodesResponse, error) {
 		return j.api.ListNodes(ctx, &controlv1.ListNodesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListNodesResponse) { nodes = append(nodes, a.GetNodes()...) })
-	slices.SortStableFunc(nodes, func(a, b *node) int { return formatter.CompareNatural(hostnameOf(a), hostnameOf(b)) })
+	slices.SortStableFunc(nodes, func(a, b *node) int { return natural.Compare(hostnameOf(a), hostnameOf(b)) })
 	return nodes, err
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -118,7 +119,7 @@ func newObject(n *modelv1.Network, services []*controlv1.ServiceView, tasks []*c
 				in.Tasks = append(in.Tasks, task{formatter.TaskName(t), address(n, t.GetTask().GetAttachments()), t.GetNodeName()})
 			}
 		}
-		slices.SortFunc(in.Tasks, func(a, b task) int { return formatter.CompareNatural(a.Name, b.Name) })
+		slices.SortFunc(in.Tasks, func(a, b task) int { return natural.Compare(a.Name, b.Name) })
 		o.Services[name] = in
 	}
 	for _, t := range tasks {
@@ -186,7 +187,7 @@ func pretty(o object) *formatter.Details {
 		}
 	}
 	d.Block("Services", func(det *formatter.Details) {
-		for _, name := range slices.SortedFunc(maps.Keys(o.Services), formatter.CompareNatural) {
+		for _, name := range slices.SortedFunc(maps.Keys(o.Services), natural.Compare) {
 			o.prettyService(det, name)
 		}
 	})

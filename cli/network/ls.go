@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -78,7 +79,7 @@ func passes(filters []string) bool {
 
 // compare orders networks by name, and those with the same name by id.
 func compare(a, b *modelv1.Network) int {
-	return cmp.Or(formatter.CompareNatural(a.GetSpec().GetName(), b.GetSpec().GetName()), slices.Compare(a.GetId(), b.GetId()))
+	return cmp.Or(natural.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()), slices.Compare(a.GetId(), b.GetId()))
 }
 
 func rows(networks []*modelv1.Network, whole bool) []formatter.Row {

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -66,7 +67,7 @@ func certLs(s *iostreams.Streams) *cli.Command {
 func certNodes(ctx context.Context, api *conn.Conn, refs []string) (nodes []*modelv1.Node, clock time.Time, missing, err error) {
 	if len(refs) == 0 {
 		views, clock, err := conn.ListNodes(ctx, api, nil)
-		slices.SortStableFunc(views, func(a, b *controlv1.NodeView) int { return formatter.CompareNatural(hostname(a), hostname(b)) })
+		slices.SortStableFunc(views, func(a, b *controlv1.NodeView) int { return natural.Compare(hostname(a), hostname(b)) })
 		for _, v := range views {
 			nodes = append(nodes, v.GetNode())
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -187,7 +188,7 @@ func taskNames(tasks []*controlv1.TaskView) string {
 	for _, t := range tasks {
 		names = append(names, formatter.TaskName(t))
 	}
-	slices.SortFunc(names, formatter.CompareNatural)
+	slices.SortFunc(names, natural.Compare)
 	if more := len(names) - maxNamedTasks; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamedTasks], ", "), more)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -52,7 +53,7 @@ func (l List[V]) Command(s *iostreams.Streams) *cli.Command {
 func (l List[V]) rows(objects []V) []formatter.Row {
 	objects = slices.Clone(objects)
 	slices.SortStableFunc(objects, func(a, b V) int {
-		return cmp.Or(formatter.CompareNatural(l.Name(a), l.Name(b)), slices.Compare(l.ID(a), l.ID(b)))
+		return cmp.Or(natural.Compare(l.Name(a), l.Name(b)), slices.Compare(l.ID(a), l.ID(b)))
 	})
 	rows := make([]formatter.Row, 0, len(objects))
 	for _, o := range objects {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicestatus"
@@ -50,7 +51,7 @@ func (r *Report) slotLines() (lines []slotLine) {
 			lines = append(lines, slotLine{name: name})
 		}
 	}
-	slices.SortStableFunc(lines, func(a, b slotLine) int { return formatter.CompareNatural(a.name, b.name) })
+	slices.SortStableFunc(lines, func(a, b slotLine) int { return natural.Compare(a.name, b.name) })
 	if isNumbered {
 		lines = lines[:r.Total]
 		for i := range lines {

@@ -19,7 +19,6 @@ import (
 	"path/filepath"
 	"unicode/utf8"
 
-	"github.com/distribution/reference"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 
@@ -27,17 +26,6 @@ import (
 	"github.com/skep-project/skep/internal/textfile"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// Of returns the registry that an image reference is pulled from, and "docker.io" for a
-// short reference. It returns "" for an invalid reference, which the managers will
-// refuse.
-func Of(image string) string {
-	named, err := reference.ParseNormalizedNamed(image)
-	if err != nil {
-		return ""
-	}
-	return reference.Domain(named)
-}
 
 // Find returns the credentials for a registry from the Docker configuration of the
 // current user (DOCKER_CONFIG, or ~/.docker). It returns nil if there are none. ctx

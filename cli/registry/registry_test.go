@@ -33,18 +33,6 @@ func configure(t *testing.T, config string, helpers map[string]string) {
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 }
 
-func TestTheRegistryOfAnImage(t *testing.T) {
-	t.Parallel()
-	for image, want := range map[string]string{
-		"alpine": "docker.io", "library/alpine:3": "docker.io", "bee/app": "docker.io", "r.test/app": "r.test",
-		"r.test:5000/a/b@sha256:" + strings.Repeat("0", 64): "r.test:5000", "localhost/app": "localhost", "A B": "", "": "",
-	} {
-		if got := registry.Of(image); got != want {
-			t.Errorf("%q is pulled from %q, want %q", image, got, want)
-		}
-	}
-}
-
 func TestStoredCredentialsAreFound(t *testing.T) {
 	both := func(user, secret string) string {
 		return base64.StdEncoding.EncodeToString([]byte(user + ":" + secret))

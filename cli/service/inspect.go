@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/imageref"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -123,7 +124,7 @@ func prettyRestart(d *formatter.Details, r *modelv1.RestartPolicy) {
 func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 	c := t.GetContainer()
 	d.Block("ContainerSpec", func(det *formatter.Details) {
-		det.Field("Image", formatter.Image(c.GetImage(), true))
+		det.Field("Image", imageref.Short(c.GetImage(), true))
 		det.Field("Command", strings.Join(c.GetCommand(), " "))
 		det.Field("Args", strings.Join(c.GetArgs(), " "))
 		det.Field("Env", strings.Join(c.GetEnv(), " "))

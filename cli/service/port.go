@@ -5,6 +5,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,7 +21,7 @@ type portConfig struct {
 func newPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) (out []portConfig) {
 	for mode, ports := range spec.PortsByMode(s, t) {
 		for _, p := range ports {
-			out = append(out, portConfig{formatter.PortProtocol(p.GetProtocol()), p.GetTarget(), p.GetPublished(), mode, p.GetFrom()})
+			out = append(out, portConfig{portspec.ProtocolName(p.GetProtocol()), p.GetTarget(), p.GetPublished(), mode, p.GetFrom()})
 		}
 	}
 	return out

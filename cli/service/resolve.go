@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/imagepin"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -74,7 +75,7 @@ func (f imageFlags) pin(ctx context.Context, t, own *modelv1.TaskTemplate, servi
 		}
 	}
 	switch {
-	case resolver.SameImage(t, own):
+	case imagepin.SameImage(t, own):
 	case resolves:
 		clusterspec.SetPlatforms(t, f.resolver.Platforms(ctx, t.GetContainer().GetImage(), service, auth))
 	default:
@@ -83,10 +84,10 @@ func (f imageFlags) pin(ctx context.Context, t, own *modelv1.TaskTemplate, servi
 	return nil
 }
 
-// digest is [resolver.Resolver.Pin] with the hint for the commands of services.
+// digest is [imagepin.Resolver.Pin] with the hint for the commands of services.
 func (f imageFlags) digest(ctx context.Context, image, running, service string, auth *modelv1.RegistryAuth) (string, error) {
 	pinned, err := f.resolver.Pin(ctx, image, running, service, auth)
-	if errors.Is(err, resolver.ErrNoAnswer) {
+	if errors.Is(err, imagepin.ErrNoAnswer) {
 		return "", iostreams.WithHint(err, "to use the image that each node has under this name, add --no-resolve-image")
 	}
 	return pinned, err

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/portspec"
@@ -186,7 +185,7 @@ func PortsByMode(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) iter.Seq2[
 
 // String formats a port as flags accept it: "8080:80/tcp".
 func (p port) String() string {
-	return fmt.Sprintf("%d:%d/%s", p.published, p.target, formatter.PortProtocol(p.protocol))
+	return fmt.Sprintf("%d:%d/%s", p.published, p.target, portspec.ProtocolName(p.protocol))
 }
 
 // ports returns the single ports of a mapping. Several published ports can lead to one target.

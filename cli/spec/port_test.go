@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -17,7 +17,7 @@ func portText(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) string {
 	var out []string
 	for mode, ports := range spec.PortsByMode(svc, tpl) {
 		for _, p := range ports {
-			out = append(out, strings.TrimSuffix(fmt.Sprintf("%d:%d/%s %s", p.GetPublished(), p.GetTarget(), formatter.PortProtocol(p.GetProtocol()), mode), " ingress"))
+			out = append(out, strings.TrimSuffix(fmt.Sprintf("%d:%d/%s %s", p.GetPublished(), p.GetTarget(), portspec.ProtocolName(p.GetProtocol()), mode), " ingress"))
 		}
 	}
 	return strings.Join(out, ", ")

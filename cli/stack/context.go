@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -21,7 +21,7 @@ func (d *deployment) leftServices() []string {
 	for _, name := range d.Inactive {
 		delete(left, name)
 	}
-	return slices.SortedFunc(maps.Keys(left), formatter.CompareNatural)
+	return slices.SortedFunc(maps.Keys(left), natural.Compare)
 }
 
 // contextOf returns what the managers must know about the other services to decide about the volumes of s, or nil if s has none.

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -43,7 +44,7 @@ func rows(services []*controlv1.ServiceView) []formatter.Row {
 		count[v.GetService().GetSpec().GetLabels()[stackspec.NamespaceLabel]]++
 	}
 	var out []formatter.Row
-	for _, name := range slices.SortedFunc(maps.Keys(count), formatter.CompareNatural) {
+	for _, name := range slices.SortedFunc(maps.Keys(count), natural.Compare) {
 		out = append(out, formatter.Row{"Name": name, "Services": count[name]})
 	}
 	return out

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/portspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -20,7 +19,7 @@ type port struct {
 }
 
 func (p port) String() string {
-	return fmt.Sprintf("%d/%s", p.number, formatter.PortProtocol(p.protocol))
+	return fmt.Sprintf("%d/%s", p.number, portspec.ProtocolName(p.protocol))
 }
 
 // A publisher is a service with a published port.

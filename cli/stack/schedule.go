@@ -10,9 +10,9 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/imagepin"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -76,7 +76,7 @@ func (d *deployment) readOutdatedRuns(ctx context.Context, job *controlv1.Servic
 	}, func(resp *controlv1.ListTasksResponse) {
 		for _, t := range resp.GetTasks() {
 			ran, present := t.GetTemplate(), job.GetTemplate()
-			outdated[t.GetTask().GetRevision()] = !resolver.SameImage(ran, present) || !hasPlaceholders && !filespec.DifferOnlyInVersions(ran, present)
+			outdated[t.GetTask().GetRevision()] = !imagepin.SameImage(ran, present) || !hasPlaceholders && !filespec.DifferOnlyInVersions(ran, present)
 		}
 	})
 	d.outdated[nameOf(job)] = outdated

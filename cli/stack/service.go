@@ -13,10 +13,10 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
-	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/imagepin"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rollout"
@@ -94,7 +94,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 // should not be.
 func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
 	typed, stored := s.Spec.GetLabels()[stackspec.ImageLabel], old.GetTemplate().GetContainer().GetImage()
-	same := resolver.SameTag(stored, typed) // the label with the typed image stays after a rollback and "service update --image"
+	same := imagepin.SameTag(stored, typed) // the label with the typed image stays after a rollback and "service update --image"
 	if d.c.Bool("with-registry-auth") && len(d.Faults) == 0 {
 		if auth, err = d.images.Credentials(ctx, typed, "so nodes pull its images without credentials"); err != nil {
 			return nil, err
@@ -110,7 +110,7 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 	}
 	if mode == resolveAlways || mode == resolveChanged && !same {
 		image, err = d.images.Pin(ctx, typed, stored, service, auth)
-		if errors.Is(err, resolver.ErrNoAnswer) {
+		if errors.Is(err, imagepin.ErrNoAnswer) {
 			d.fault(s.Path.With("image"), fmt.Errorf("%w; to use the image that each node has under this name, add --resolve-image never", err))
 			image = typed
 		} else if err != nil {
@@ -121,7 +121,7 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		image = stored
 	}
 	s.Template.Container.Image = image
-	if mode != resolveNever && !resolver.SameImage(s.Template, old.GetTemplate()) {
+	if mode != resolveNever && !imagepin.SameImage(s.Template, old.GetTemplate()) {
 		clusterspec.SetPlatforms(s.Template, d.images.Platforms(ctx, image, service, auth))
 	}
 	return auth, nil

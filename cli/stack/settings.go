@@ -12,8 +12,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/imageref"
+	"github.com/skep-project/skep/internal/natural"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -187,7 +189,7 @@ func itemName(m proto.Message) string {
 	case *modelv1.Mount:
 		return m.GetTarget()
 	case *modelv1.PublishedPort:
-		return fmt.Sprintf("%d:%d/%s", m.GetPublished(), m.GetTarget(), formatter.PortProtocol(m.GetProtocol()))
+		return fmt.Sprintf("%d:%d/%s", m.GetPublished(), m.GetTarget(), portspec.ProtocolName(m.GetProtocol()))
 	case *modelv1.FileReference:
 		return m.GetName() + ":" + m.GetTarget()
 	case *modelv1.Ulimit:
@@ -237,7 +239,7 @@ func valueText(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	case f.Name() == "mode", f.Name() == "tmpfs_mode":
 		return fmt.Sprintf("%#o", v.Uint())
 	case f.Name() == "image":
-		return formatter.Image(v.String(), true)
+		return imageref.Short(v.String(), true)
 	}
 	return v.String()
 }
@@ -306,6 +308,6 @@ func compare(before, after settings) (all []difference) {
 			all = append(all, difference{"-", name, was, ""})
 		}
 	}
-	slices.SortFunc(all, func(a, b difference) int { return formatter.CompareNatural(a.name, b.name) })
+	slices.SortFunc(all, func(a, b difference) int { return natural.Compare(a.name, b.name) })
 	return all
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -52,7 +52,7 @@ func inStack(name string) *controlv1.Filter {
 func listServices(ctx context.Context, api *conn.Conn, filter *controlv1.Filter) ([]*controlv1.ServiceView, error) {
 	found, err := conn.ListServicesWithStatus(ctx, api, filter)
 	found = slices.DeleteFunc(found, func(v *controlv1.ServiceView) bool { return v.GetService().GetRemoving() })
-	slices.SortFunc(found, func(a, b *controlv1.ServiceView) int { return formatter.CompareNatural(nameOf(a), nameOf(b)) })
+	slices.SortFunc(found, func(a, b *controlv1.ServiceView) int { return natural.Compare(nameOf(a), nameOf(b)) })
 	return found, err
 }
 

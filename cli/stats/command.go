@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -70,7 +71,7 @@ func (p *printer) begin() { p.targets, p.usage = nil, make(map[string]*usage) }
 func (p *printer) handle(m *controlv1.WatchStatsResponse) error {
 	if m.GetTargets() != nil {
 		p.targets = m.GetTargets()
-		slices.SortStableFunc(p.targets.GetTasks(), func(a, b *controlv1.StatsTarget) int { return formatter.CompareNatural(a.GetName(), b.GetName()) })
+		slices.SortStableFunc(p.targets.GetTasks(), func(a, b *controlv1.StatsTarget) int { return natural.Compare(a.GetName(), b.GetName()) })
 		p.warn()
 	}
 	for _, u := range m.GetTasks() {

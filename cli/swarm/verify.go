@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/imageref"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/backup"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -89,7 +90,7 @@ Join tokens: %s
 			replicas = fmt.Sprint(v.Running)
 		}
 		services = append(services, formatter.Row{
-			"ID": formatter.ShortID(v.ID), "Name": v.Name, "Mode": mode, "Replicas": replicas, "Image": formatter.Image(v.Image, false),
+			"ID": formatter.ShortID(v.ID), "Name": v.Name, "Mode": mode, "Replicas": replicas, "Image": imageref.Short(v.Image, false),
 		})
 	}
 	if err := savedNodes.Print(w, formatter.Options{}, nodes); err != nil {

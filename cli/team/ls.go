@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -45,7 +46,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			slices.SortFunc(teams, func(a, b *controlv1.TeamView) int {
-				return formatter.CompareNatural(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())
+				return natural.Compare(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())
 			})
 			rows := make([]formatter.Row, 0, len(teams))
 			for _, v := range teams {

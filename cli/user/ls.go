@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,7 +47,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 
 func rows(users []*modelv1.User, now time.Time) []formatter.Row {
 	users = slices.Clone(users)
-	slices.SortFunc(users, func(a, b *modelv1.User) int { return formatter.CompareNatural(a.GetName(), b.GetName()) })
+	slices.SortFunc(users, func(a, b *modelv1.User) int { return natural.Compare(a.GetName(), b.GetName()) })
 	out := make([]formatter.Row, 0, len(users))
 	for _, u := range users {
 		out = append(out, formatter.Row{

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -141,7 +142,7 @@ func list(ctx context.Context, s *iostreams.Streams, api *conn.Conn, filter *con
 	}
 	s.Warnings(warnings)
 	slices.SortStableFunc(volumes, func(a, b *controlv1.VolumeView) int {
-		return cmp.Or(formatter.CompareNatural(a.GetVolume().GetName(), b.GetVolume().GetName()), formatter.CompareNatural(a.GetNodeName(), b.GetNodeName()))
+		return cmp.Or(natural.Compare(a.GetVolume().GetName(), b.GetVolume().GetName()), natural.Compare(a.GetNodeName(), b.GetNodeName()))
 	})
 	return volumes, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -27,7 +28,7 @@ func (l listing) clusterRows(ctx context.Context) ([]formatter.Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(volumes, func(a, b *controlv1.ClusterVolumeView) int { return formatter.CompareNatural(nameOf(a), nameOf(b)) })
+	slices.SortFunc(volumes, func(a, b *controlv1.ClusterVolumeView) int { return natural.Compare(nameOf(a), nameOf(b)) })
 	var out []formatter.Row
 	for _, v := range volumes {
 		// A cluster volume is never dangling, because scripts delete what that filter lists.

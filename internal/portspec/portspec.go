@@ -5,6 +5,7 @@
 package portspec
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -41,6 +42,12 @@ func (p Port) Protocol() string {
 		return "udp"
 	}
 	return "tcp"
+}
+
+// ProtocolName returns "tcp" or "udp" for the field of a published port. TCP is the default.
+func ProtocolName(p modelv1.PortProtocol) string {
+	p = cmp.Or(p, modelv1.PortProtocol_PORT_PROTOCOL_TCP)
+	return strings.ToLower(strings.TrimPrefix(p.String(), "PORT_PROTOCOL_"))
 }
 
 // WithProtocol returns the port as firewalls write it: "80/tcp".

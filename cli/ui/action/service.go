@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/imageref"
 	"github.com/skep-project/skep/internal/rollback"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -97,8 +98,8 @@ func returning(v *state.Service) (effects []Effect) {
 	}
 	now, previous := v.GetTemplate(), rollback.Template(v.ServiceView)
 	if from, to := now.GetContainer().GetImage(), previous.GetContainer().GetImage(); from != to {
-		withDigest := formatter.Image(from, false) == formatter.Image(to, false)
-		effects = append(effects, Effect{Moves, fmt.Sprintf("The image returns from %s to %s.", formatter.Image(from, withDigest), formatter.Image(to, withDigest))})
+		withDigest := imageref.Short(from, false) == imageref.Short(to, false)
+		effects = append(effects, Effect{Moves, fmt.Sprintf("The image returns from %s to %s.", imageref.Short(from, withDigest), imageref.Short(to, withDigest))})
 	}
 	changed := state.Where(servicespec.ChangedInTemplate(now, previous), func(name string) bool { return name != servicespec.ForcedRestart })
 	if len(changed) > 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -123,7 +124,7 @@ func ListTeams(ctx context.Context, api controlv1.ControlClient) (teams []*contr
 		return nil, err
 	}
 	slices.SortFunc(teams, func(a, b *controlv1.TeamView) int {
-		return formatter.CompareNatural(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())
+		return natural.Compare(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())
 	})
 	return teams, nil
 }

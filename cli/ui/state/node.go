@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/shell"
@@ -111,7 +112,7 @@ func (s *Swarm) addNodes(f *facts) {
 	if !s.InTeams {
 		s.addFaults(f)
 	}
-	slices.SortStableFunc(s.Nodes, func(a, b *Node) int { return formatter.CompareNatural(a.Name, b.Name) })
+	slices.SortStableFunc(s.Nodes, func(a, b *Node) int { return natural.Compare(a.Name, b.Name) })
 }
 
 func (s *Swarm) addFaults(f *facts) {

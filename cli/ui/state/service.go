@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicestatus"
@@ -175,7 +176,7 @@ func (s *Swarm) addServices(f *facts) {
 		}
 		s.Services, s.services[svc.Name] = append(s.Services, svc), svc
 	}
-	slices.SortFunc(s.Services, func(a, b *Service) int { return formatter.CompareNatural(a.Name, b.Name) })
+	slices.SortFunc(s.Services, func(a, b *Service) int { return natural.Compare(a.Name, b.Name) })
 	for _, svc := range s.Services {
 		for _, s := range svc.Slots {
 			s.account(f)

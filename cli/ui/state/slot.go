@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
@@ -112,7 +113,7 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 		}
 		slots = append(slots, slo)
 	}
-	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })
+	slices.SortStableFunc(slots, func(a, b *Slot) int { return natural.Compare(a.Label, b.Label) })
 	return slots
 }
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -154,7 +154,7 @@ func (s *Swarm) addStacks() {
 		}
 		byName[svc.Stack].Services = append(byName[svc.Stack].Services, svc)
 	}
-	slices.SortFunc(s.Stacks, func(a, b *Stack) int { return formatter.CompareNatural(a.Name, b.Name) })
+	slices.SortFunc(s.Stacks, func(a, b *Stack) int { return natural.Compare(a.Name, b.Name) })
 }
 
 // Service returns the service with a name, or nil.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -23,7 +24,7 @@ func Trouble(s *state.Service) string {
 	switch s.Trouble {
 	case state.TaskFails:
 		nodes := Names(s.In(state.Failing), func(slo *state.Slot) string { return cmp.Or(slo.Failure.GetNodeName(), "a former node") })
-		slices.SortFunc(nodes, formatter.CompareNatural)
+		slices.SortFunc(nodes, natural.Compare)
 		if !slices.ContainsFunc(s.In(state.Failing), func(slo *state.Slot) bool { return !slo.Withdrawn() }) {
 			return "fails its health check on " + List(slices.Compact(nodes))
 		}

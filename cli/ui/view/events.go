@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/natural"
 )
 
 type eventRow struct {
@@ -104,7 +105,7 @@ func newTimeline(s *state.Swarm, entries []summary.Entry, limit int, laneOf func
 			}
 		}
 	}
-	for _, name := range slices.SortedFunc(slices.Values(atMost(names, limit)), formatter.CompareNatural) {
+	for _, name := range slices.SortedFunc(slices.Values(atMost(names, limit)), natural.Compare) {
 		t.Lanes = append(t.Lanes, lane{name, track(s, byLane[name])})
 	}
 	t.Note = notShown(len(names)-limit, "row")

@@ -7,6 +7,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/imageref"
 )
 
 type hit struct {
@@ -36,7 +37,7 @@ func find(s *state.Swarm, query string) (hits []hit) {
 	}
 	for _, svc := range s.Services {
 		if image := svc.GetTemplate().GetContainer().GetImage(); contains(svc.Name, query) || contains(image, query) {
-			hits = append(hits, hit{link{Text: svc.Name, Path: servicePath(svc.Name)}, "Service, " + formatter.Image(image, false)})
+			hits = append(hits, hit{link{Text: svc.Name, Path: servicePath(svc.Name)}, "Service, " + imageref.Short(image, false)})
 		}
 	}
 	for _, n := range s.Nodes {

@@ -7,6 +7,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/natural"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -113,7 +114,7 @@ func networkItems(s *state.Swarm, picture reach, all bool) (items []item) {
 		name, tasks := n.GetSpec().GetName(), addresses[string(n.GetId())]
 		items = append(items, item{Name: name, Kind: summary.List(n.GetSubnets()), Note: summary.Count(tasks, "task"), Users: notes[kinds[name]], Unused: tasks == 0})
 	}
-	slices.SortFunc(items, func(a, b item) int { return formatter.CompareNatural(a.Name, b.Name) })
+	slices.SortFunc(items, func(a, b item) int { return natural.Compare(a.Name, b.Name) })
 	items = atMost(items, maxSlots)
 	if more := len(s.Networks) - len(items); more > 0 {
 		items = append(items, moreItems(more))

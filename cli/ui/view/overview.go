@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/natural"
 )
 
 type overview struct {
@@ -232,7 +232,7 @@ func lostManagers(s *state.Swarm) (lost []string, survivor string, voters int) {
 			lost = append(lost, managerAt(s, f.Host))
 		}
 	}
-	slices.SortFunc(lost, formatter.CompareNatural)
+	slices.SortFunc(lost, natural.Compare)
 	switch source := s.Source(); {
 	case len(running) == 0:
 		return nil, "", 0

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/natural"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -76,7 +77,7 @@ func overviewTable(s *state.Swarm) serviceTable {
 
 // pagedTable lists a part of the services, the worst first.
 func pagedTable(r Request, services []*state.Service) serviceTable {
-	byStack := slices.SortedStableFunc(slices.Values(services), func(a, b *state.Service) int { return formatter.CompareNatural(a.Stack, b.Stack) })
+	byStack := slices.SortedStableFunc(slices.Values(services), func(a, b *state.Service) int { return natural.Compare(a.Stack, b.Stack) })
 	part, next := paged(r, worstFirst(byStack))
 	return serviceTable{Groups: groups(r.Swarm, part), More: next}
 }

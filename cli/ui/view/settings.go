@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/imageref"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -131,7 +132,7 @@ func howItRuns(s *state.Service) []setting {
 		updates.Note = "start first"
 	}
 	return filled([]setting{
-		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false), Note: imageTrust(s)},
+		{Name: "Image", Text: imageref.Short(t.GetContainer().GetImage(), false), Note: imageTrust(s)},
 		{Name: "Mode", Text: formatter.ServiceMode(s.ServiceView), Note: s.Spec().GetSchedule().GetCron()},
 		{Name: "Users", Text: users(t)},
 		{Name: "CSI node", Text: t.GetContainer().GetCsiNode(), Note: "with all rights on its hosts"},

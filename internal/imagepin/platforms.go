@@ -1,19 +1,19 @@
-package resolver
+package imagepin
 
 import (
 	"context"
 	"errors"
 	"strings"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/imageref"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // SameImage reports whether two templates have the same image. The managers then keep the platforms that a service has.
 func SameImage(a, b *modelv1.TaskTemplate) bool {
-	return formatter.Image(a.GetContainer().GetImage(), true) == formatter.Image(b.GetContainer().GetImage(), true)
+	return imageref.Short(a.GetContainer().GetImage(), true) == imageref.Short(b.GetContainer().GetImage(), true)
 }
 
 // Platforms returns the platforms to store with an image that Pin has returned, or none if they are not known. The other
