@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/id"
 )
 
@@ -27,7 +28,7 @@ func Flags() []cli.Flag {
 }
 
 // Wait waits until the service with the id (25 digits) has converged.
-func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, service, name string, goal progress.Goal) error {
+func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, service, name string, goal convergence.Goal) error {
 	x, err := id.Parse(service)
 	if err != nil {
 		return err
@@ -78,23 +79,6 @@ func flatten(errs []error) (all []error) {
 	return all
 }
 
-// withHint adds the next command to err, which says that the service name will not converge because of cause.
-func withHint(err, cause error, name string) error {
-	if errors.As(cause, new(*iostreams.Error)) { // it has its own
-		return err
-	}
-	if errors.As(cause, new(*progress.ImageError)) {
-		return iostreams.WithHint(err, "ctl service update --image IMAGE "+name)
-	}
-	if down, ok := errors.AsType[*progress.DownError](cause); ok && down.CanRollBack {
-		return iostreams.WithHint(err, `"ctl service rollback `+name+`" returns to the former revision`)
-	}
-	if errors.As(cause, new(*progress.RunError)) {
-		return iostreams.WithHint(err, `"ctl service update --force `+name+`" starts another run`)
-	}
-	return iostreams.WithHint(err, `"ctl service ps `+name+` --no-trunc" shows why`)
-}
-
 // WaitAll waits until several services have converged, such as those of a stack. It returns an error for each
 // service that will not converge without a change. what describes them, and show is the command that shows
 // their tasks.
@@ -140,11 +124,11 @@ func (g *Group) Finish(ctx context.Context, show string) error {
 	for _, o := range outcomes {
 		switch {
 		case o.Fault != nil && g.BySlot:
-			errs = append(errs, withHint(o.Fault, o.Fault, o.Name))
+			errs = append(errs, iostreams.WithHint(o.Fault, convergence.HintOf(o.Fault, o.Name)))
 		case o.Fault != nil:
-			errs = append(errs, withHint(fmt.Errorf("service %s: %w", o.Name, o.Fault), o.Fault, o.Name))
+			errs = append(errs, iostreams.WithHint(fmt.Errorf("service %s: %w", o.Name, o.Fault), convergence.HintOf(o.Fault, o.Name)))
 		case o.Partial != nil:
-			errs = append(errs, o.Partial)
+			errs = append(errs, &iostreams.Error{Code: iostreams.ExitPartial, Hint: convergence.HintOf(o.Partial, o.Name), Err: o.Partial})
 		}
 		if o.Warning != "" {
 			g.api.Streams().Warn(o.Warning)

@@ -65,19 +65,11 @@ func TaskTable(services []*controlv1.ServiceView) Table {
 	return JobTasks
 }
 
-// Outage returns how a service is down, to follow its name in messages.
-func Outage(s *controlv1.ServiceStatus) string {
-	if s.GetWithdrawn() > 0 {
-		return "is down, none of its tasks passes its health check"
-	}
-	return "is down, none of its tasks runs"
-}
-
 // Outages returns a warning for each service that is down. The views must have a status.
 func Outages(services []*controlv1.ServiceView) (warnings []string) {
 	for _, v := range services {
 		if service := v.GetService().GetSpec().GetName(); v.GetStatus().GetDown() {
-			warnings = append(warnings, "service "+service+" "+Outage(v.GetStatus())+"; see: ctl explain "+service)
+			warnings = append(warnings, "service "+service+" "+servicestatus.Outage(v.GetStatus())+"; see: ctl explain "+service)
 		}
 	}
 	return warnings

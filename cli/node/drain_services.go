@@ -96,7 +96,7 @@ func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, 
 		return nil, false, err
 	}
 	for _, v := range services {
-		problem := formatter.Outage(v.GetStatus())
+		problem := servicestatus.Outage(v.GetStatus())
 		if !v.GetStatus().GetDown() {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -22,6 +23,9 @@ const (
 	maxSlotLines  = 20 // maximum number of slots with their own lines
 	maxErrorWidth = 75 // maximum width of a task's error
 )
+
+// A report is the judgment of a service, with the methods that format it.
+type report struct{ *convergence.Report }
 
 // A slotLine is what the progress shows of one slot.
 type slotLine struct {
@@ -39,13 +43,13 @@ type slotLine struct {
 
 // slotLines returns the lines of the slots that the goal waits for. Slots without a task keep their place, so that the other
 // lines do not move.
-func (r *Report) slotLines() (lines []slotLine) {
-	for _, s := range r.status.GetSlots() {
+func (r report) slotLines() (lines []slotLine) {
+	for _, s := range r.Status.GetSlots() {
 		if line, awaited := r.slotLine(s); awaited {
 			lines = append(lines, line)
 		}
 	}
-	isNumbered := !servicemode.HasNodeSlots(r.service.GetSpec()) && r.Total <= maxSlotLines
+	isNumbered := !servicemode.HasNodeSlots(r.Service.GetSpec()) && r.Total <= maxSlotLines
 	for number := 1; isNumbered && uint64(len(lines)) < r.Total; number++ {
 		if name := strconv.Itoa(number); !slices.ContainsFunc(lines, func(l slotLine) bool { return l.name == name }) {
 			lines = append(lines, slotLine{name: name})
@@ -62,17 +66,17 @@ func (r *Report) slotLines() (lines []slotLine) {
 }
 
 // slotLine describes the task of s, or its successor if the goal waits for that. awaited is false for a slot that is no canary.
-func (r *Report) slotLine(s *controlv1.SlotStatus) (line slotLine, awaited bool) {
+func (r report) slotLine(s *controlv1.SlotStatus) (line slotLine, awaited bool) {
 	view, next, fault := r.task(s.GetTask()), r.task(s.GetSuccessor()), s.GetCause()
-	isBehind := r.needsTarget && s.GetOutdated()
-	if next != nil && (isBehind && next.GetTask().GetRevision() == r.service.GetTarget() || !s.GetReady() && !isBehind) {
+	isBehind := r.NeedsTarget && s.GetOutdated()
+	if next != nil && (isBehind && next.GetTask().GetRevision() == r.Service.GetTarget() || !s.GetReady() && !isBehind) {
 		view, fault = next, successorFault(next)
-	} else if r.onlyCanaries && isBehind {
+	} else if r.OnlyCanaries && isBehind {
 		return line, false
 	}
 	task := view.GetTask()
 	line = slotLine{name: s.GetName(), state: task.GetStatus().GetState(), pull: formatter.PullProgress(view.GetPull()), volumeFault: formatter.VolumeFault(task)}
-	if r.isDone(s) {
+	if r.IsDone(s) {
 		return line, true
 	}
 	if f := s.GetFailure(); taskstate.Terminal(f.GetState()) {
@@ -85,16 +89,9 @@ func (r *Report) slotLine(s *controlv1.SlotStatus) (line slotLine, awaited bool)
 		line.fault = cut(fault)
 	case task.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD:
 		line.step = formatter.SuccessorStep(view)
-		line.handover = r.name() + "." + s.GetName() + ": " + line.step
+		line.handover = r.Name() + "." + s.GetName() + ": " + line.step
 	}
 	return line, true
-}
-
-func (r *Report) isDone(s *controlv1.SlotStatus) bool {
-	if r.isJob() {
-		return s.GetPhase() == servicestatus.SlotCompleted
-	}
-	return s.GetReady() && (!r.needsTarget || !s.GetOutdated())
 }
 
 // successorFault returns the error or the reason that a successor reports, or "".
@@ -112,8 +109,8 @@ func successorFault(view *controlv1.TaskView) string {
 }
 
 // task returns the task with the id, or nil.
-func (r *Report) task(id []byte) *controlv1.TaskView {
-	for _, t := range r.state.GetTasks() {
+func (r report) task(id []byte) *controlv1.TaskView {
+	for _, t := range r.State.GetTasks() {
 		if bytes.Equal(t.GetTask().GetId(), id) {
 			return t
 		}
@@ -125,33 +122,21 @@ func cut(text string) string {
 	return formatter.Cut(strings.Join(strings.Fields(text), " "), maxErrorWidth)
 }
 
-// failure returns the error of the newest task that has failed in a slot that is not done, or "". The managers start the next task
-// after the restart delay. Until it fails too, this error is the only reason why the service has not converged.
-func (r *Report) failure() string {
-	var newest *controlv1.TaskFailure
-	for _, s := range r.status.GetSlots() {
-		if f := s.GetFailure(); !r.isDone(s) && taskstate.Terminal(f.GetState()) && f.GetCreatedIndex() >= newest.GetCreatedIndex() {
-			newest = f
-		}
-	}
-	return newest.GetError()
-}
-
 // blocked returns why the minimum of available tasks keeps the update from going on, or "".
-func (r *Report) blocked() string {
-	if !r.goal.Update {
+func (r report) blocked() string {
+	if !r.Goal.Update {
 		return ""
 	}
-	return r.service.GetUpdate().GetBlocked()
+	return r.Service.GetUpdate().GetBlocked()
 }
 
 // Frame formats the report as lines.
-func (r *Report) Frame() []Line {
-	if r.state == nil {
+func (r report) Frame() []Line {
+	if r.State == nil {
 		return nil
 	}
-	lines, failure := r.head(), r.failure()
-	if r.isJob() && (r.goal.NoRun || r.status.GetState() == servicestatus.Idle) {
+	lines, failure := r.head(), r.Failure()
+	if r.IsJob() && (r.Goal.NoRun || r.Status.GetState() == servicestatus.Idle) {
 		return lines
 	}
 	lines[0].Failing = failure != ""
@@ -175,28 +160,28 @@ func (r *Report) Frame() []Line {
 }
 
 // head returns the lines above those of the slots.
-func (r *Report) head() []Line {
+func (r report) head() []Line {
 	text := fmt.Sprintf("%d out of %d tasks%s", min(r.Done, r.Total), r.Total, r.surplusText())
-	switch view := r.state.GetService(); {
-	case r.isJob() && r.goal.NoRun:
+	switch view := r.State.GetService(); {
+	case r.IsJob() && r.Goal.NoRun:
 		return []Line{{Text: "next run: " + formatter.NextRun(view)}}
-	case r.isJob() && r.status.GetState() != servicestatus.Idle:
+	case r.IsJob() && r.Status.GetState() != servicestatus.Idle:
 		return []Line{
 			{Text: fmt.Sprintf("job progress: %d out of %d complete", r.Done, r.Total)},
-			{Text: fmt.Sprintf("active tasks: %d out of %d tasks", r.status.GetActive(), view.GetDesired())},
+			{Text: fmt.Sprintf("active tasks: %d out of %d tasks", r.Status.GetActive(), view.GetDesired())},
 		}
-	case r.goal.Update && r.service.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
+	case r.Goal.Update && r.Service.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
 		text = "rolling back update: " + text
 	}
 	return []Line{{Text: "overall progress: " + text}}
 }
 
 // surplusText returns ", 3 more to stop" during a scale down, and otherwise "".
-func (r *Report) surplusText() string {
-	if r.status.GetSurplus() == 0 {
+func (r report) surplusText() string {
+	if r.Status.GetSurplus() == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", %d more to stop", r.status.GetSurplus())
+	return fmt.Sprintf(", %d more to stop", r.Status.GetSurplus())
 }
 
 // stages lists the states on the way to running, in order.
@@ -224,35 +209,35 @@ func (s slotLine) format(width int) Line {
 }
 
 // promotionText returns the next step for a service whose canaries have passed their monitoring, or "".
-func (r *Report) promotionText() string {
-	if !rollout.Of(r.service).AwaitsPromotion {
+func (r report) promotionText() string {
+	if !rollout.Of(r.Service).AwaitsPromotion {
 		return ""
 	}
-	return "canaries wait for: ctl service promote " + r.name()
+	return "canaries wait for: ctl service promote " + r.Name()
 }
 
 // successLine returns the last line after the service has reached its goal everywhere.
-func (r *Report) successLine() []Line {
+func (r report) successLine() []Line {
 	switch {
 	case r.promotionText() != "":
 		return []Line{{Text: "verify: The " + r.promotionText()}}
-	case !r.isJob(), !r.goal.NoRun && r.status.GetState() == servicestatus.Idle:
+	case !r.IsJob(), !r.Goal.NoRun && r.Status.GetState() == servicestatus.Idle:
 		return []Line{{Text: "verify: Service converged"}}
-	case r.goal.NoRun:
+	case r.Goal.NoRun:
 		return nil
 	}
 	return []Line{{Text: "job complete"}}
 }
 
 // Missing describes what is not finished yet, for the error of a timeout.
-func (r *Report) Missing() string { return r.missing(true) }
+func (r report) Missing() string { return r.missing(true) }
 
 // missing is Missing, with or without the progress of image pulls.
-func (r *Report) missing(pulls bool) string {
-	if r.state == nil {
+func (r report) missing(pulls bool) string {
+	if r.State == nil {
 		return "no status was received yet"
 	}
-	text, failure, slots := r.counts(), r.failure(), r.slotLines()
+	text, failure, slots := r.counts(), r.Failure(), r.slotLines()
 	if blocked := r.blocked(); blocked != "" {
 		text += "; " + blocked
 	}
@@ -279,22 +264,22 @@ func (r *Report) missing(pulls bool) string {
 	case r.Converged:
 	case failure != "":
 		return text + "; last failure: " + failure
-	case r.service.GetRefusal() != "":
-		return text + "; " + r.service.GetRefusal()
+	case r.Service.GetRefusal() != "":
+		return text + "; " + r.Service.GetRefusal()
 	}
 	return text
 }
 
 // counts returns the beginning of the result of missing.
-func (r *Report) counts() string {
-	running := min(r.status.GetRunning(), r.Total)
+func (r report) counts() string {
+	running := min(r.Status.GetRunning(), r.Total)
 	text := fmt.Sprintf("%d of %d tasks run%s", running, r.Total, r.surplusText())
 	switch {
-	case r.isJob():
+	case r.IsJob():
 		return fmt.Sprintf("%d of %d tasks have completed", r.Done, r.Total)
-	case r.onlyCanaries:
+	case r.OnlyCanaries:
 		return fmt.Sprintf("%d of %d canaries run", r.Done, r.Total)
-	case r.Done < min(r.status.GetReady(), r.Total):
+	case r.Done < min(r.Status.GetReady(), r.Total):
 		return text + fmt.Sprintf(", %d updated", r.Done)
 	}
 	return text

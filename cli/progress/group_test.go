@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -92,7 +93,7 @@ func TestGroupReturnsTheReasonOfEachFailure(t *testing.T) {
 	r := waitForGroup(t, func(time.Duration) map[string]*controlv1.WatchServiceStatusResponse {
 		return map[string]*controlv1.WatchServiceStatusResponse{"1": paused}
 	})
-	if r.err != nil || r.took != 0 || len(r.failures) != 2 || r.failures[0].Name != "web" || !errors.Is(r.failures[1].Fault, progress.ErrRemoved) {
+	if r.err != nil || r.took != 0 || len(r.failures) != 2 || r.failures[0].Name != "web" || !errors.Is(r.failures[1].Fault, convergence.ErrRemoved) {
 		t.Errorf("waited %v, got %v, %v; want the failures of web and db at once", r.took, r.failures, r.err)
 	}
 }

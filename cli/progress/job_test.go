@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -38,7 +38,7 @@ func TestProgressOfAJob(t *testing.T) {
 	neverRan.Service.Job = nil
 	for _, tt := range []struct {
 		name      string
-		goal      progress.Goal
+		goal      convergence.Goal
 		m         *controlv1.WatchServiceStatusResponse
 		frame     string
 		converged bool
@@ -57,7 +57,7 @@ func TestProgressOfAJob(t *testing.T) {
 		{name: "another task runs without the registry", m: completeMessage(limited, away, jobTask(2, 2, taskstate.Running, "")),
 			frame: "job progress: 0 out of 3 complete, active tasks: 1 out of 2 tasks, 1/3: y, 2/3: running   , 3/3: new       "},
 		{name: "no run yet", m: completeMessage(neverRan), converged: true, frame: "overall progress: 0 out of 0 tasks"},
-		{name: "a schedule starts no run", goal: progress.Goal{NoRun: true}, m: completeMessage(scheduled), converged: true, frame: "next run: 1970-01-01 02:00 CET"},
+		{name: "a schedule starts no run", goal: convergence.Goal{NoRun: true}, m: completeMessage(scheduled), converged: true, frame: "next run: 1970-01-01 02:00 CET"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

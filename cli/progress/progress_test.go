@@ -11,100 +11,36 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
+	"github.com/skep-project/skep/internal/convergence/convergencetest"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const monitor = 5 * time.Second
+const monitor = convergencetest.Monitor
 
-// service returns a replicated service with n replicas and the given revisions.
-func service(n, current, target uint64, state modelv1.UpdateState) *controlv1.ServiceView {
-	return &controlv1.ServiceView{Service: &modelv1.Service{
-		Meta: &modelv1.Meta{Version: 7}, Current: current, Target: target,
-		Spec: &modelv1.ServiceSpec{Name: "ping", Update: &modelv1.UpdateConfig{Monitor: int64(monitor)},
-			Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: n}}},
-		Update: &modelv1.UpdateStatus{State: state, Message: "because"},
-	}}
-}
-
-// task returns a task on node 1 whose id depends on its slot, revision and state.
-func task(slot, revision uint64, desired, state modelv1.TaskState, problem string) *controlv1.TaskView {
-	t := &modelv1.Task{
-		Id: id.ID{byte(slot), byte(revision), byte(state / 32), 1}.Bytes(), Slot: slot, Revision: revision, Desired: desired, Node: id.ID{1}.Bytes(),
-		CreatedIndex: revision*100 + slot, Status: &modelv1.TaskStatus{State: state, Error: problem, At: 11}, CreatedAt: 10, DesiredAt: 10,
-	}
-	if desired > taskstate.Running {
-		t.CreatedAt, t.Status.At, t.DesiredAt, t.CreatedIndex = 0, 1, 2, t.GetCreatedIndex()-50
-	}
-	if state == taskstate.Pending {
-		t.Node, t.Reason, t.Status.Error = nil, problem, ""
-	}
-	return &controlv1.TaskView{Task: t}
-}
+var (
+	service         = convergencetest.Service
+	task            = convergencetest.Task
+	completeMessage = convergencetest.Message
+	withoutRegistry = convergencetest.WithoutRegistry
+)
 
 func older(t *controlv1.TaskView) *controlv1.TaskView {
 	t.Task.CreatedIndex--
 	return t
 }
 
-// completeMessage returns the state of the service "1" an hour after its tasks began.
-func completeMessage(v *controlv1.ServiceView, tasks ...*controlv1.TaskView) *controlv1.WatchServiceStatusResponse {
-	v = proto.CloneOf(v)
-	v.Status = servicestatus.FromViews(v, tasks, func(id.ID) *modelv1.Node { return nil }, int64(time.Hour))
-	return &controlv1.WatchServiceStatusResponse{Id: []byte("1"), Service: v, Tasks: tasks}
-}
-
-func reportOf(goal progress.Goal, of *controlv1.ServiceView, tasks ...*controlv1.TaskView) *progress.Report {
+func reportOf(goal convergence.Goal, of *controlv1.ServiceView, tasks ...*controlv1.TaskView) *progress.Report {
 	return report(goal, completeMessage(of, tasks...))
 }
 
-func report(goal progress.Goal, m *controlv1.WatchServiceStatusResponse) *progress.Report {
-	return new(progress.NewReport(goal, m, goal.Version))
-}
-
-func TestAPausedUpdateNamesTheTaskAndItsError(t *testing.T) {
-	t.Parallel()
-	failed := task(1, 2, taskstate.Shutdown, taskstate.Rejected, "no such image redis:8")
-	failed.Task.Id = bytes.Repeat([]byte{7}, 16)
-	paused := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED)
-	paused.Service.Update.Message = "update paused: task " + formatter.ID(failed.Task.Id) + " was rejected"
-	r := report(progress.Goal{Update: true}, completeMessage(paused, failed))
-	const want = "service update paused: task ping.1 was rejected: no such image redis:8; service ping is down, none of its tasks runs"
-	if err := r.Fault; err == nil || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
-	}
-}
-
-// TestAMistypedImageEndsTheWait also covers images that a node has although their registry does not, and tasks that failed
-// before the image was pushed.
-func TestAMistypedImageEndsTheWait(t *testing.T) {
-	t.Parallel()
-	const missing, away = "no such image alpine:nope: registry docker.io does not have it", "image alpine:3: registry docker.io cannot be reached"
-	of := service(2, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED)
-	run, end, rejected := taskstate.Running, taskstate.Shutdown, taskstate.Rejected
-	for _, tt := range []struct {
-		name          string
-		before, after []*controlv1.TaskView
-		ends          bool
-	}{
-		{"no node has it", nil, []*controlv1.TaskView{task(1, 1, end, rejected, missing), task(2, 1, run, rejected, missing)}, true},
-		{"one node may have it", nil, []*controlv1.TaskView{task(1, 1, end, rejected, missing), task(2, 1, run, taskstate.Preparing, "")}, false},
-		{"one node has it", nil, []*controlv1.TaskView{task(1, 1, end, rejected, missing), task(2, 1, end, rejected, missing), task(2, 1, run, run, "")}, false},
-		{"the registry is away", nil, []*controlv1.TaskView{task(1, 1, end, rejected, away), task(2, 1, end, rejected, away)}, false},
-		{"it was pushed since", []*controlv1.TaskView{task(1, 1, end, rejected, missing), task(2, 1, end, rejected, missing)}, nil, false},
-	} {
-		seen := completeMessage(of, tt.before...).GetService().GetStatus().GetLastFailure().GetCreatedIndex()
-		if err := progress.NewReport(progress.Goal{}, completeMessage(of, append(tt.before, tt.after...)...), seen).Fault; errors.As(err, new(*progress.ImageError)) != tt.ends || err != nil && err.Error() != missing {
-			t.Errorf("%s: %v, want an end: %v", tt.name, err, tt.ends)
-		}
-	}
+func report(goal convergence.Goal, m *controlv1.WatchServiceStatusResponse) *progress.Report {
+	return progress.NewReport(goal, m)
 }
 
 func TestReport(t *testing.T) {
@@ -123,7 +59,7 @@ func TestReport(t *testing.T) {
 		modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, modelv1.RestartCondition_RESTART_CONDITION_ANY
 	for _, tt := range []struct {
 		name  string
-		goal  progress.Goal
+		goal  convergence.Goal
 		m     *controlv1.WatchServiceStatusResponse
 		frame []string
 		done  bool
@@ -146,31 +82,31 @@ func TestReport(t *testing.T) {
 		{name: "a scale to zero waits for the end of tasks", m: completeMessage(service(0, 1, 1, none), task(1, 1, run, run, "")),
 			frame: []string{"overall progress: 0 out of 0 tasks, 1 more to stop"}},
 		{name: "no replicas", m: completeMessage(service(0, 1, 1, none)), done: true, frame: []string{"overall progress: 0 out of 0 tasks"}},
-		{name: "an update counts the new revision only", goal: progress.Goal{Update: true},
+		{name: "an update counts the new revision only", goal: convergence.Goal{Update: true},
 			m:     completeMessage(service(2, 1, 2, updating), task(1, 1, run, run, ""), task(2, 2, run, run, "")),
 			frame: []string{"overall progress: 1 out of 2 tasks", "1/2: running   ", "2/2: running   "}},
-		{name: "an update in progress has not converged", goal: progress.Goal{Update: true},
+		{name: "an update in progress has not converged", goal: convergence.Goal{Update: true},
 			m:     completeMessage(service(1, 1, 2, updating), task(1, 2, run, run, "")),
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
-		{name: "paused", goal: progress.Goal{Update: true}, m: completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 1, run, run, "")),
+		{name: "paused", goal: convergence.Goal{Update: true}, m: completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 1, run, run, "")),
 			fault: "service update paused: because", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: running   "}},
 		{name: "an earlier pause does not affect scaling", m: completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 1, run, run, "")),
 			done: true, frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
-		{name: "the paused revision fails while its service is scaled", goal: progress.Goal{Version: 7},
+		{name: "the paused revision fails while its service is scaled", goal: convergence.Goal{Version: 7},
 			m:     completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 2, end, taskstate.Failed, "x"), task(1, 2, run, taskstate.Starting, "")),
 			fault: "tasks of the paused update fail: because", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: starting  "}},
-		{name: "a failure before the change does not count", goal: progress.Goal{Version: 300},
+		{name: "a failure before the change does not count", goal: convergence.Goal{Version: 300},
 			m: completeMessage(service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED), task(1, 2, end, taskstate.Failed, "x"), task(1, 2, run, taskstate.Starting, ""))},
-		{name: "rolling back", goal: progress.Goal{Update: true},
+		{name: "rolling back", goal: convergence.Goal{Update: true},
 			m:     completeMessage(service(1, 2, 1, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED), task(1, 2, run, run, "")),
 			frame: []string{"overall progress: rolling back update: 0 out of 1 tasks", "1/1: running   "}},
-		{name: "rolled back without a request", goal: progress.Goal{Update: true}, done: true,
+		{name: "rolled back without a request", goal: convergence.Goal{Update: true}, done: true,
 			m:     completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED), task(1, 1, run, run, "")),
 			fault: "service update rolled back: because", frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
-		{name: "rolled back on request", goal: progress.Goal{Update: true, Rollback: true}, done: true,
+		{name: "rolled back on request", goal: convergence.Goal{Update: true, Rollback: true}, done: true,
 			m:     completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED), task(1, 1, run, run, "")),
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: running   "}},
-		{name: "a response from before the change is ignored", goal: progress.Goal{Version: 8},
+		{name: "a response from before the change is ignored", goal: convergence.Goal{Version: 8},
 			m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, ""))},
 		{name: "a failure without a restart ends the wait", m: completeMessage(policy(never, 0), task(1, 1, run, taskstate.Failed, "exit 4")),
 			fault: "task ping.1 has ended and the restart policy does not restart it: exit 4", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: exit 4"}},
@@ -184,7 +120,7 @@ func TestReport(t *testing.T) {
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: complete  "}},
 		{name: "a failure with a restart", m: completeMessage(policy(onFailure, 0), task(1, 1, run, taskstate.Failed, "y")),
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
-		{name: "a task of the old revision ends", goal: progress.Goal{Update: true}, m: completeMessage(func() *controlv1.ServiceView {
+		{name: "a task of the old revision ends", goal: convergence.Goal{Update: true}, m: completeMessage(func() *controlv1.ServiceView {
 			v := policy(never, 0)
 			v.Service.Target, v.Service.Update.State = 2, updating
 			return v
@@ -215,7 +151,7 @@ func TestTheProgressOfAPullIsShownOnTerminals(t *testing.T) {
 	t.Parallel()
 	pulling := task(1, 1, taskstate.Running, taskstate.Preparing, "")
 	pulling.Pull = &modelv1.PullProgress{Received: 52_000_000, Total: 120_000_000}
-	r := report(progress.Goal{}, completeMessage(service(1, 1, 1, 0), pulling))
+	r := report(convergence.Goal{}, completeMessage(service(1, 1, 1, 0), pulling))
 	want := progress.Line{Text: "1/1: preparing 43 % of 120 MB", Plain: "1/1: preparing"}
 	if got := r.Frame()[1]; got != want {
 		t.Errorf("line %+v, want %+v", got, want)
@@ -285,11 +221,11 @@ func TestPlainOutputNamesTheReasonOfFailingTasksOnce(t *testing.T) {
 	}
 	const attempts = "overall progress: 0 out of 1 tasks\n1/1: new\n1/1: preparing\n1/1: starting\noverall progress: 1 out of 1 tasks\n1/1: running\n" +
 		"verify: Waiting 5 seconds to verify that tasks are stable...\n1/1: exit 1\nverify: Detected task failure\n1/1: exit 2\n"
-	printed, _, err := wait(t, 78*time.Second, progress.Goal{}, steps...)
+	printed, _, err := wait(t, 78*time.Second, convergence.Goal{}, steps...)
 	if want := attempts + "overall progress: 0 out of 1 tasks\n"; !errors.Is(err, context.DeadlineExceeded) || printed != want {
 		t.Errorf("error %v, printed until the timeout:\n%s\nwant:\n%s", err, printed, want)
 	}
-	printed, _, err = wait(t, time.Hour, progress.Goal{}, steps...)
+	printed, _, err = wait(t, time.Hour, convergence.Goal{}, steps...)
 	if want := attempts + "1/1: running\nverify: Service converged\n"; err != nil || printed != want {
 		t.Errorf("error %v, printed until the last task is stable:\n%s\nwant:\n%s", err, printed, want)
 	}
@@ -305,7 +241,7 @@ func TestATimeoutNamesTheReasonWhileTheNextAttemptRuns(t *testing.T) {
 			return &fakeSource{ctx, []step{{m: attempt(taskstate.Running)}, {after: time.Second, m: attempt(0, "exit 1")}, {after: time.Second, m: attempt(taskstate.Running, "exit 1")}}}, nil
 		}}
 		const want = "1 of 1 tasks run; last failure: exit 1"
-		if err := waitFor(ctx, &w, progress.Goal{}); !errors.Is(err, context.DeadlineExceeded) || waiting != want {
+		if err := waitFor(ctx, &w, convergence.Goal{}); !errors.Is(err, context.DeadlineExceeded) || waiting != want {
 			t.Errorf("error %v while waiting for %q, want %q", err, waiting, want)
 		}
 	})
@@ -314,29 +250,10 @@ func TestATimeoutNamesTheReasonWhileTheNextAttemptRuns(t *testing.T) {
 func TestManySlotsShareTheReasonOfTheLastFailure(t *testing.T) {
 	t.Parallel()
 	m := completeMessage(service(21, 1, 1, 0), attempt(0, "exit 1", "exit 2").GetTasks()...)
-	r := report(progress.Goal{}, m)
+	r := report(convergence.Goal{}, m)
 	if frame := r.Frame(); len(frame) != 2 || frame[1].Text != "last failure: exit 2" {
 		t.Errorf("frame %v, want the reason of the last failure", frame)
 	}
-}
-
-func TestTheWaitForAnUpdateEndsIfOnlyTheRegistryHasKeptAnAttempt(t *testing.T) {
-	t.Parallel()
-	updating := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
-	updating.Service.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: 1}
-	old, next := task(1, 1, taskstate.Running, taskstate.Running, ""), withoutRegistry(task(1, 2, taskstate.Ready, taskstate.Rejected, "y"))
-	old.Task.Role, next.Task.Role = modelv1.TaskRole_TASK_ROLE_INCUMBENT, modelv1.TaskRole_TASK_ROLE_HELD
-	r := report(progress.Goal{Update: true}, completeMessage(updating, old, next))
-	if got, want := fmt.Sprint(r.Fault), "task ping.1 starts when its registry answers: y"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-// withoutRegistry makes t the second task of its slot whose registry is unreachable.
-func withoutRegistry(t *controlv1.TaskView) *controlv1.TaskView {
-	t.Task.Status.RegistryUnreachable, t.Task.Role = true, modelv1.TaskRole_TASK_ROLE_INCUMBENT
-	t.Task.Memory = &modelv1.SlotMemory{Failures: []*modelv1.TaskFailures{{Count: 1, Rejected: true}}}
-	return t
 }
 
 func TestAPreparingTaskShowsTheWholeFaultOfItsVolume(t *testing.T) {
@@ -344,7 +261,7 @@ func TestAPreparingTaskShowsTheWholeFaultOfItsVolume(t *testing.T) {
 	const fault = "volume data cannot be attached to dev02: ControllerPublishVolume: Internal: the disk is locked; next: ctl service logs disks"
 	waiting := task(1, 1, taskstate.Running, taskstate.Preparing, "")
 	waiting.Task.ClusterVolumes, waiting.Task.Reason = [][]byte{{1}}, fault
-	r := report(progress.Goal{}, completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), waiting))
+	r := report(convergence.Goal{}, completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), waiting))
 	for _, got := range []string{r.Missing(), r.Frame()[1].Text} {
 		if !strings.HasSuffix(got, ": "+fault) {
 			t.Errorf("got %q, want it to end with %q", got, fault)

@@ -1,10 +1,9 @@
 // Package progress shows the progress of services and waits until they converge.
 //
-// It compares the status of a service with the goal of a command, and formats lines and progress bars. On a terminal it redraws
-// them in place; elsewhere it prints each change once. Package servicestatus judges the tasks. It only reads: stopping to watch
-// does not affect the service.
+// It watches the status of services, and formats lines and progress bars. On a terminal it redraws them in place; elsewhere it
+// prints each change once. Package convergence compares the status with the goal of a command.
 //
-// Invariant: NewReport is pure: the same message gives the same report.
+// Invariant: the package only reads. Stopping to watch does not affect the service.
 package progress
 
 import (

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -22,7 +22,7 @@ func TestTheProgressCountsTheTaskThatServesBesideItsSuccessor(t *testing.T) {
 	t.Parallel()
 	old := task(1, 1, taskstate.Running, taskstate.Running, "")
 	updating := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
-	r := reportOf(progress.Goal{Update: true}, updating, old, held(taskstate.Preparing, ""))
+	r := reportOf(convergence.Goal{Update: true}, updating, old, held(taskstate.Preparing, ""))
 	if got, want := r.Missing(), "1 of 1 tasks run, 0 updated; ping.1: dev01 prepares its successor"; got != want || r.Converged {
 		t.Errorf("got %q, converged %v; want %q", got, r.Converged, want)
 	}
@@ -31,34 +31,12 @@ func TestTheProgressCountsTheTaskThatServesBesideItsSuccessor(t *testing.T) {
 	}
 	paused := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED)
 	rejected := held(taskstate.Rejected, "no such image ping:2")
-	if err := reportOf(progress.Goal{Update: true}, paused, old, rejected).Fault; err == nil || !strings.Contains(err.Error(), "update paused") {
+	if err := reportOf(convergence.Goal{Update: true}, paused, old, rejected).Fault; err == nil || !strings.Contains(err.Error(), "update paused") {
 		t.Errorf("a paused update: got %v, want its end", err)
 	}
 	for _, next := range []*controlv1.TaskView{rejected, held(taskstate.Preparing, "")} {
-		if r := reportOf(progress.Goal{}, paused, old, next); !r.Converged || r.Fault != nil {
+		if r := reportOf(convergence.Goal{}, paused, old, next); !r.Converged || r.Fault != nil {
 			t.Errorf("a change without an update, beside %v: got %q, %v; want convergence", next, r.Missing(), r.Fault)
-		}
-	}
-}
-
-func TestTheLastAttemptIsKnownWithoutTheHistory(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct {
-		window int64
-		memory *modelv1.SlotMemory
-		last   bool
-	}{
-		{0, &modelv1.SlotMemory{Ends: 1}, false},
-		{0, &modelv1.SlotMemory{Ends: 2}, true},
-		{50, &modelv1.SlotMemory{Ends: 2, EndTimes: []int64{40, 90}}, false},
-		{50, &modelv1.SlotMemory{Ends: 2, EndTimes: []int64{60, 90}}, true},
-	} {
-		of := service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED)
-		of.Service.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: 2, Window: tt.window}
-		failed := task(1, 1, taskstate.Running, taskstate.Failed, "exit 1")
-		failed.Task.Role, failed.Task.Memory, failed.Task.Status.At = modelv1.TaskRole_TASK_ROLE_INCUMBENT, tt.memory, 100
-		if err := reportOf(progress.Goal{}, of, failed).Fault; (err != nil) != tt.last {
-			t.Errorf("window %d, memory %v: got %v, want an end: %v", tt.window, tt.memory, err, tt.last)
 		}
 	}
 }
@@ -67,7 +45,7 @@ func TestANodeThatIsLeftOutDoesNotProlongTheWait(t *testing.T) {
 	t.Parallel()
 	of := service(0, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED)
 	of.Service.Spec.Mode, of.Desired, of.LeftOut = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, 1, 1
-	if r := reportOf(progress.Goal{}, of, task(0, 1, taskstate.Running, taskstate.Running, "")); !r.Converged {
+	if r := reportOf(convergence.Goal{}, of, task(0, 1, taskstate.Running, taskstate.Running, "")); !r.Converged {
 		t.Errorf("got %q, want convergence", r.Missing())
 	}
 }
@@ -79,19 +57,8 @@ func TestAnUpdateThatHasLeftANodeOutEndsTheWaitAndNamesIt(t *testing.T) {
 	of.Service.Refusal = "dev02 gets no new task: it has no room"
 	updated, old := task(0, 2, taskstate.Running, taskstate.Running, ""), task(0, 1, taskstate.Running, taskstate.Running, "")
 	updated.NodeName, old.NodeName, old.Task.Node = "dev01", "dev02", id.ID{2}.Bytes()
-	r := reportOf(progress.Goal{Update: true}, of, updated, old)
+	r := reportOf(convergence.Goal{Update: true}, of, updated, old)
 	if got, want := r.Frame()[2].Text, "dev02: not updated until the node accepts a new task"; got != want || !r.Converged {
 		t.Errorf("got %q, converged %v; want %q and convergence", got, r.Converged, want)
-	}
-}
-
-func TestAServiceThatStartsItsFormerRevisionIsNotReportedAsDown(t *testing.T) {
-	t.Parallel()
-	paused := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED)
-	for revision, want := range map[uint64]bool{1: false, 2: true} {
-		err := reportOf(progress.Goal{Update: true}, paused, task(1, revision, taskstate.Running, taskstate.Starting, "")).Fault
-		if err == nil || strings.Contains(err.Error(), "is down") != want {
-			t.Errorf("revision %d: got %v, want down: %v", revision, err, want)
-		}
 	}
 }

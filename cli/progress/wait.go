@@ -3,13 +3,12 @@ package progress
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -45,7 +44,7 @@ func (w *Waiter) Add(members ...Member) {
 		w.byName = make(map[string]*member)
 	}
 	for _, m := range members {
-		added := &member{Member: m}
+		added := &member{id: m.ID, Tracker: convergence.Tracker{Name: m.Name, Goal: m.Goal, Unchanged: m.Unchanged, Verify: m.Verify}}
 		w.members, w.byName[m.Name] = append(w.members, added), added
 	}
 }
@@ -54,35 +53,28 @@ func (w *Waiter) Add(members ...Member) {
 // Both are false for a service that was not added.
 func (w *Waiter) Result(name string) (converged, failed bool) {
 	m := w.byName[name]
-	return m != nil && m.isStable, m != nil && m.err != nil
+	return m != nil && m.IsStable(), m != nil && m.Outcome().Fault != nil
 }
 
 // HasCanaries reports whether the update of the service with the name needs a promotion.
 func (w *Waiter) HasCanaries(name string) bool {
 	m := w.byName[name]
-	return m != nil && rollout.Of(m.report.service).Canaries > 0
+	return m != nil && rollout.Of(m.Report().Service).Canaries > 0
 }
 
 // An Outcome is the end of the wait for one service.
 type Outcome struct {
 	Name string
-	// Fault is why the service will not converge without a change. Otherwise Partial can say where it has not reached its goal.
-	Fault, Partial error
-	// Warning is what the operator should know about a service that has converged. It can be empty.
-	Warning string
+	convergence.Outcome
 }
 
 // Wait returns after each service has converged, or will not without a change.
 func (w *Waiter) Wait(ctx context.Context) (outcomes []Outcome, err error) {
-	if err := w.WaitUntil(ctx, func() bool { return !slices.ContainsFunc(w.members, (*member).isOpen) }); err != nil {
+	if err := w.WaitUntil(ctx, func() bool { return !slices.ContainsFunc(w.members, (*member).IsOpen) }); err != nil {
 		return nil, err
 	}
 	for _, m := range w.members {
-		o := Outcome{Name: m.Name, Fault: m.err}
-		if m.isStable {
-			o.Partial, o.Warning = m.partial, m.report.warning()
-		}
-		outcomes = append(outcomes, o)
+		outcomes = append(outcomes, Outcome{Name: m.Name, Outcome: m.Outcome()})
 	}
 	return outcomes, nil
 }
@@ -97,7 +89,8 @@ type watchResult struct {
 func (w *Waiter) WaitUntil(ctx context.Context, enough func() bool) error {
 	var services [][]byte
 	for _, m := range w.members {
-		services, m.isCurrent = append(services, []byte(m.ID)), false
+		services = append(services, []byte(m.id))
+		m.Interrupt()
 	}
 	inner, stop := context.WithCancel(ctx)
 	results, ended := make(chan watchResult), make(chan error, 1)
@@ -158,10 +151,10 @@ func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <
 	}()
 	for broke := error(nil); ; {
 		now := time.Now()
-		isComplete := !slices.ContainsFunc(w.members, func(m *member) bool { return !m.isCurrent })
+		isComplete := !slices.ContainsFunc(w.members, func(m *member) bool { return !m.IsCurrent() })
 		if isComplete || broke != nil { // otherwise the first messages of a watch are still arriving
 			for _, m := range w.members {
-				m.settle(now)
+				m.Settle(now)
 			}
 			frame = w.frame(now, broke)
 		}
@@ -176,9 +169,9 @@ func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <
 			broke = r.err
 			for _, m := range w.members {
 				if broke != nil {
-					m.isCurrent = false
-				} else if m.ID == string(r.message.GetId()) {
-					m.apply(r.message, time.Now())
+					m.Interrupt()
+				} else if m.id == string(r.message.GetId()) {
+					m.Observe(r.message, time.Now())
 				}
 			}
 		case <-w.nextUpdate(now, isComplete):
@@ -194,7 +187,7 @@ func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <
 func (w *Waiter) nextUpdate(now time.Time, isComplete bool) <-chan time.Time {
 	var next time.Duration
 	for _, m := range w.members {
-		if left := m.stableAt.Sub(now); isComplete && m.isOpen() && !m.stableAt.IsZero() {
+		if left := m.StableAt().Sub(now); isComplete && m.IsOpen() && !m.StableAt().IsZero() {
 			if pause := min(left, left%time.Second+time.Millisecond); next == 0 || pause < next {
 				next = pause
 			}
@@ -213,9 +206,9 @@ func (w *Waiter) reportProgress(broke error) {
 	var waiting []string
 	for _, m := range w.members {
 		if w.BySlot {
-			waiting = append(waiting, m.missing(m.report.Missing()))
-		} else if !m.isStable && len(waiting) < maxSlotLines {
-			waiting = append(waiting, m.Name+": "+m.missing(m.summary(true)))
+			waiting = append(waiting, withLastFailure(&m.Tracker, report{m.Report()}.Missing()))
+		} else if !m.IsStable() && len(waiting) < maxSlotLines {
+			waiting = append(waiting, m.Name+": "+Missing(&m.Tracker))
 		}
 	}
 	text := strings.Join(waiting, ", ")
@@ -225,25 +218,15 @@ func (w *Waiter) reportProgress(broke error) {
 	w.OnProgress(text)
 }
 
-// frame returns the lines of the progress. Of many services, it shows only unfinished ones.
+// frame returns the lines of the progress.
 func (w *Waiter) frame(now time.Time, broke error) []Line {
 	if w.BySlot {
 		return w.members[0].frame(now, broke != nil)
 	}
-	converged, width, failing := 0, 0, false
+	var lines []ServiceLine
 	for _, m := range w.members {
-		if m.isStable {
-			converged++
-		}
-		width, failing = max(width, formatter.Width(m.Name)), failing || m.report.failure() != ""
+		t := &m.Tracker
+		lines = append(lines, ServiceLine{Name: t.Name, Text: Summary(t, true), Plain: Summary(t, false), IsDone: t.IsStable(), IsFailing: t.Report().Failure() != ""})
 	}
-	lines := []Line{{Text: fmt.Sprintf("overall progress: %d out of %d services", converged, len(w.members)), Failing: failing}}
-	for _, m := range w.members {
-		if len(w.members) > maxSlotLines && (m.isStable || len(lines) > maxSlotLines) {
-			continue
-		}
-		name := m.Name + ": " + strings.Repeat(" ", width-formatter.Width(m.Name))
-		lines = append(lines, Line{Text: name + m.summary(true), Plain: name + m.summary(false)})
-	}
-	return lines
+	return ServicesFrame(lines)
 }

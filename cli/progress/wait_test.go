@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -47,7 +48,7 @@ func (s *fakeSource) Recv() (*controlv1.WatchServiceStatusResponse, error) {
 }
 
 // waitFor waits for the service "1", and returns its fault.
-func waitFor(ctx context.Context, w *progress.Waiter, goal progress.Goal) error {
+func waitFor(ctx context.Context, w *progress.Waiter, goal convergence.Goal) error {
 	w.Add(progress.Member{ID: "1", Name: "ping", Goal: goal})
 	outcomes, err := w.Wait(ctx)
 	if err != nil {
@@ -57,7 +58,7 @@ func waitFor(ctx context.Context, w *progress.Waiter, goal progress.Goal) error 
 }
 
 // wait runs a Waiter over steps and returns its output and duration.
-func wait(t *testing.T, limit time.Duration, goal progress.Goal, steps ...step) (printed string, took time.Duration, err error) {
+func wait(t *testing.T, limit time.Duration, goal convergence.Goal, steps ...step) (printed string, took time.Duration, err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
@@ -79,7 +80,7 @@ func wait(t *testing.T, limit time.Duration, goal progress.Goal, steps ...step) 
 func TestWaitMonitorsNewTasks(t *testing.T) {
 	none := modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED
 	up := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
-	printed, took, err := wait(t, time.Hour, progress.Goal{}, step{m: completeMessage(service(1, 1, 1, none))}, step{after: time.Second, m: up})
+	printed, took, err := wait(t, time.Hour, convergence.Goal{}, step{m: completeMessage(service(1, 1, 1, none))}, step{after: time.Second, m: up})
 	want := "overall progress: 0 out of 1 tasks\n1/1: new\noverall progress: 1 out of 1 tasks\n1/1: running\n" +
 		"verify: Waiting 5 seconds to verify that tasks are stable...\nverify: Service converged\n"
 	if err != nil || took != time.Second+monitor || printed != want {
@@ -91,7 +92,7 @@ func TestFailureRestartsMonitoring(t *testing.T) {
 	none := modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED
 	up := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
 	down := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Failed, "exit 1"))
-	printed, took, err := wait(t, time.Hour, progress.Goal{}, step{m: up}, step{after: 2 * time.Second, m: down}, step{after: time.Second, m: up})
+	printed, took, err := wait(t, time.Hour, convergence.Goal{}, step{m: up}, step{after: 2 * time.Second, m: down}, step{after: time.Second, m: up})
 	if err != nil || took != 3*time.Second+monitor || !strings.Contains(printed, "verify: Detected task failure\n") {
 		t.Errorf("waited %v, %v, printed:\n%s", took, err, printed)
 	}
@@ -99,7 +100,7 @@ func TestFailureRestartsMonitoring(t *testing.T) {
 
 func TestCompletedUpdateIsNotMonitoredAgain(t *testing.T) {
 	over := completeMessage(service(1, 2, 2, modelv1.UpdateState_UPDATE_STATE_COMPLETED), task(1, 2, taskstate.Running, taskstate.Running, ""))
-	_, took, err := wait(t, time.Hour, progress.Goal{Update: true}, step{m: over})
+	_, took, err := wait(t, time.Hour, convergence.Goal{Update: true}, step{m: over})
 	if err != nil || took != 0 {
 		t.Errorf("waited %v, %v; want no wait", took, err)
 	}
@@ -112,7 +113,7 @@ func TestACompletedUpdateWithFailuresIsMonitored(t *testing.T) {
 	failed := task(1, 2, taskstate.Shutdown, taskstate.Failed, "exit 1")
 	runs := completeMessage(completed, failed, task(1, 2, taskstate.Running, taskstate.Running, ""))
 	again := completeMessage(completed, failed, task(1, 2, taskstate.Running, taskstate.Failed, "exit 1"))
-	printed, took, err := wait(t, time.Minute, progress.Goal{Update: true, Version: 7}, step{m: runs}, step{after: time.Second, m: again})
+	printed, took, err := wait(t, time.Minute, convergence.Goal{Update: true, Version: 7}, step{m: runs}, step{after: time.Second, m: again})
 	if !errors.Is(err, context.DeadlineExceeded) || took != time.Minute || strings.Contains(printed, "converged") {
 		t.Errorf("waited %v, %v, printed:\n%s\nwant a timeout", took, err, printed)
 	}
@@ -120,16 +121,16 @@ func TestACompletedUpdateWithFailuresIsMonitored(t *testing.T) {
 
 func TestWaitTimesOut(t *testing.T) {
 	never := completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED))
-	_, took, err := wait(t, time.Minute, progress.Goal{}, step{m: never})
+	_, took, err := wait(t, time.Minute, convergence.Goal{}, step{m: never})
 	if !errors.Is(err, context.DeadlineExceeded) || took != time.Minute {
 		t.Errorf("waited %v, %v; want a minute and a timeout", took, err)
 	}
 }
 
 func TestWaitFailsForRemovedService(t *testing.T) {
-	_, _, err := wait(t, time.Minute, progress.Goal{}, step{m: removed})
-	if !errors.Is(err, progress.ErrRemoved) {
-		t.Errorf("error %v, want %v", err, progress.ErrRemoved)
+	_, _, err := wait(t, time.Minute, convergence.Goal{}, step{m: removed})
+	if !errors.Is(err, convergence.ErrRemoved) {
+		t.Errorf("error %v, want %v", err, convergence.ErrRemoved)
 	}
 }
 
@@ -153,7 +154,7 @@ func waitWithOutage(t *testing.T, parts ...any) (printed string, took time.Durat
 			}
 			return &fakeSource{ctx: ctx, steps: part.([]step)}, nil
 		}}
-		err = waitFor(ctx, &w, progress.Goal{})
+		err = waitFor(ctx, &w, convergence.Goal{})
 		printed, took = b.String(), time.Since(begin)
 	})
 	return printed, took, err
@@ -179,7 +180,7 @@ func TestWaitSurvivesManagerFailure(t *testing.T) {
 			parts: []any{[]step{{m: up}, {after: 2 * time.Second, err: gone}}, []step{{after: 18 * time.Second, m: next}}}},
 		{name: "a watch that fails to open is retried", took: monitor,
 			parts: []any{gone, errors.New("still not there"), []step{{m: up}}}},
-		{name: "the service was removed during the outage", took: 2 * time.Second, err: progress.ErrRemoved,
+		{name: "the service was removed during the outage", took: 2 * time.Second, err: convergence.ErrRemoved,
 			parts: []any{[]step{{m: up}, {after: 2 * time.Second, err: gone}}, []step{{m: removed}}}},
 		{name: "the watch is refused", err: errdefs.ErrNotFound, parts: []any{[]step{{err: errdefs.ErrNotFound}}}},
 	} {
@@ -194,20 +195,8 @@ func TestWaitSurvivesManagerFailure(t *testing.T) {
 
 func TestBrokenWatchIsReopened(t *testing.T) {
 	up := completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), task(1, 1, taskstate.Running, taskstate.Running, ""))
-	_, _, err := wait(t, time.Minute, progress.Goal{}, step{err: errors.New("the manager went away")}, step{m: up})
+	_, _, err := wait(t, time.Minute, convergence.Goal{}, step{err: errors.New("the manager went away")}, step{m: up})
 	if err != nil {
 		t.Errorf("error %v, want nil", err)
-	}
-}
-
-func TestAFailedMoveIsAFaultOnlyOfTheCommandThatBeganIt(t *testing.T) {
-	t.Parallel()
-	for _, moves := range []bool{true, false} {
-		s := service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
-		s.Service.Update.Message = "0 of 1 tasks moved: task x failed"
-		r := report(progress.Goal{Update: true, Moves: moves, Version: 7}, completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
-		if err := r.Fault; (err != nil) != moves {
-			t.Errorf("the goal has moves: %t; fault %v", moves, err)
-		}
 	}
 }

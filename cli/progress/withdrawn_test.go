@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -21,7 +21,7 @@ func TestAServiceWithAWithdrawnTaskDoesNotConverge(t *testing.T) {
 	} {
 		withdrawn := task(1, 1, taskstate.Running, taskstate.Running, "")
 		withdrawn.Task.Status.Readiness = &modelv1.Readiness{Sequence: 1, Withdrawn: true, Reason: "unhealthy: lags"}
-		r := report(progress.Goal{Update: true}, completeMessage(service(1, 1, 1, state), withdrawn))
+		r := report(convergence.Goal{Update: true}, completeMessage(service(1, 1, 1, state), withdrawn))
 		if r.Converged || !strings.Contains(fmt.Sprint(r.Fault), want) || !strings.Contains(r.Missing(), "withdrawn: unhealthy: lags") {
 			t.Errorf("%v: converged: %t, fault %v, missing %q; want the fault %q", state, r.Converged, r.Fault, r.Missing(), want)
 		}

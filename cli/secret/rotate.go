@@ -15,7 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicestatus"
@@ -128,7 +128,7 @@ func awaitStragglers(ctx context.Context, c *cli.Context, api *conn.Conn, users 
 	for _, v := range services {
 		if svc := v.GetService(); servicestatus.Stragglers(svc, v.GetStatus()) > 0 {
 			err = converge.AndThen(ctx, err, func() error {
-				return converge.Wait(ctx, c, api, formatter.ID(svc.GetId()), svc.GetSpec().GetName(), progress.Goal{})
+				return converge.Wait(ctx, c, api, formatter.ID(svc.GetId()), svc.GetSpec().GetName(), convergence.Goal{})
 			})
 		}
 	}
@@ -199,7 +199,7 @@ func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv
 		if len(users) > 1 && !c.Bool("quiet") {
 			r.api.Streams().Info("service %s", u.GetName())
 		}
-		err = converge.Wait(ctx, c, r.api, formatter.ID(u.GetService()), u.GetName(), progress.Goal{Update: true, NoRun: true})
+		err = converge.Wait(ctx, c, r.api, formatter.ID(u.GetService()), u.GetName(), convergence.Goal{Update: true, NoRun: true})
 		if ctx.Err() != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -48,7 +49,7 @@ func awaitMoves(ctx context.Context, c *cli.Context, api *conn.Conn, resp *contr
 	var services []progress.Member
 	for _, m := range resp.GetMoves() { // by service
 		if x := string(m.GetService()); len(services) == 0 || services[len(services)-1].ID != x {
-			services = append(services, progress.Member{ID: x, Name: m.GetServiceName(), Goal: progress.Goal{Update: true, Moves: true, Version: resp.GetVersion()}})
+			services = append(services, progress.Member{ID: x, Name: m.GetServiceName(), Goal: convergence.Goal{Update: true, Moves: true, Version: resp.GetVersion()}})
 		}
 	}
 	switch len(services) {

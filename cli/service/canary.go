@@ -9,7 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -58,7 +58,7 @@ func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error 
 	if err := api.Streams().Println("%s", ref); err != nil || c.Bool("detach") {
 		return err
 	}
-	goal := progress.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: version, Revision: v.GetService().GetTarget()}
+	goal := convergence.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: version, Revision: v.GetService().GetTarget()}
 	return awaitUpdate(ctx, c, api, v, goal, ref)
 }
 

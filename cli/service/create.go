@@ -11,8 +11,8 @@ import (
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/portspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -51,7 +51,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err := s.Println("%s", id); err != nil || c.Bool("detach") {
 				return err
 			}
-			err = converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
+			err = converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), convergence.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
 			if svc.GetName() == "" || !slices.ContainsFunc(portspec.All(svc, template), portspec.IsLimited) {
 				return err
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -38,7 +38,7 @@ type scaleTarget struct {
 	replicas uint64
 
 	id   string
-	goal progress.Goal
+	goal convergence.Goal
 }
 
 func parseScale(args []string) ([]*scaleTarget, error) {

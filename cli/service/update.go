@@ -14,9 +14,9 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
-	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollback"
 	"github.com/skep-project/skep/internal/rollout"
@@ -124,25 +124,25 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fil
 }
 
 // awaitUpdate waits for the tasks of a changed service, and then for the nodes that have to close one of its ports.
-func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *controlv1.ServiceView, goal progress.Goal, ref string) error {
+func awaitUpdate(ctx context.Context, c *cli.Context, api *conn.Conn, v *controlv1.ServiceView, goal convergence.Goal, ref string) error {
 	err := converge.Wait(ctx, c, api, idOf(v), ref, goal)
 	return converge.AndThen(ctx, err, func() error { return converge.AwaitClosedPortsOf(ctx, api, v.GetService().GetSpec().GetName()) })
 }
 
 // apply updates the current service. After a conflicting change it reads the service
 // again and retries.
-func apply(ctx context.Context, api *conn.Conn, ref string, scales bool, fill edit) (*controlv1.ServiceView, progress.Goal, error) {
+func apply(ctx context.Context, api *conn.Conn, ref string, scales bool, fill edit) (*controlv1.ServiceView, convergence.Goal, error) {
 	for try := 1; ; try++ {
 		v, err := get(ctx, api, ref)
 		if err != nil {
-			return nil, progress.Goal{}, err
+			return nil, convergence.Goal{}, err
 		}
 		req := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion()}
 		if err := fill(v, req); err != nil {
-			return nil, progress.Goal{}, err
+			return nil, convergence.Goal{}, err
 		}
 		if scales && rollout.Of(v.GetService()).Paused && proto.Equal(req.GetSpec(), v.GetService().GetSpec()) {
-			return v, progress.Goal{Scale: true}, nil // a request without a change would resume the update
+			return v, convergence.Goal{Scale: true}, nil // a request without a change would resume the update
 		}
 		api.Waiting("the swarm to accept the change of service %s", ref)
 		resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.UpdateService, req)
@@ -158,7 +158,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, scales bool, fill ed
 			return v, goal, nil
 		}
 		if !conn.RetriesConflict(err, try) {
-			return nil, progress.Goal{}, err
+			return nil, convergence.Goal{}, err
 		}
 	}
 }
@@ -172,9 +172,9 @@ func onlyScales(c *cli.Context) bool {
 
 // goalOf returns what to wait for after req changed the service. Each command but a scale needs the end of an update that is in
 // progress or paused, because it can repeat the command that has begun the update.
-func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest, scales bool) progress.Goal {
+func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest, scales bool) convergence.Goal {
 	was := v.GetService()
-	goal := progress.Goal{Update: req.GetRollback() || req.GetTemplate() != nil || changesNetworks(v, req), Rollback: req.GetRollback()}
+	goal := convergence.Goal{Update: req.GetRollback() || req.GetTemplate() != nil || changesNetworks(v, req), Rollback: req.GetRollback()}
 	forced := req.GetTemplate().GetForce() > v.GetTemplate().GetForce()
 	goal.NoRun = !forced && cmp.Or(req.GetSpec(), was.GetSpec()).GetSchedule() != nil // a rollback has no spec, and keeps the schedule
 	switch r := rollout.Of(was); {

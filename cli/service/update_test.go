@@ -3,7 +3,7 @@ package service
 import (
 	"testing"
 
-	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/convergence"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -16,12 +16,12 @@ func TestAChangeWaitsForTheUpdateInProgress(t *testing.T) {
 	for _, tt := range []struct {
 		state    modelv1.UpdateState
 		replicas uint64
-		want     progress.Goal
+		want     convergence.Goal
 	}{
-		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 3, progress.Goal{Update: true}},
-		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 3, progress.Goal{Update: true, Rollback: true}},
-		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 5, progress.Goal{Scale: true}},
-		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 3, progress.Goal{}},
+		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 3, convergence.Goal{Update: true}},
+		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 3, convergence.Goal{Update: true, Rollback: true}},
+		{modelv1.UpdateState_UPDATE_STATE_UPDATING, 5, convergence.Goal{Scale: true}},
+		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 3, convergence.Goal{}},
 	} {
 		was := &controlv1.ServiceView{Service: &modelv1.Service{Spec: withReplicas(3), Update: &modelv1.UpdateStatus{State: tt.state}}}
 		if got := goalOf(was, &controlv1.UpdateServiceRequest{Spec: withReplicas(tt.replicas)}, true); got != tt.want {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/imagepin"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
@@ -141,7 +142,7 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 		}
 		return d.updateService(ctx, u, plan)
 	}
-	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil, MountsFrom: 1}
+	goal := convergence.Goal{NoRun: request.GetSpec().GetSchedule() != nil, MountsFrom: 1}
 	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal}, 1, plan)
 	return nil
 }
@@ -194,7 +195,7 @@ func (d *deployment) planAgain(ctx context.Context, ref string, plan planner) (u
 // An update leads from the present state of a service to that of the stack.
 type update struct {
 	request     *controlv1.UpdateServiceRequest
-	goal        progress.Goal
+	goal        convergence.Goal
 	differences []difference
 	// hasPassword reports that a volume has a password. The managers return none, so only they can tell whether
 	// it has changed.

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -76,7 +77,7 @@ func (d *deployment) outsideUpdates(services []action) (actions []action) {
 		versions := slices.DeleteFunc(d.otherVersions(s.GetTemplate(), s.GetTemplate()), lacksFlag)
 		if len(versions) == 0 {
 			if d.c.Bool(sharedFlag) && (r.InProgress || r.Paused) && d.isGettingVersions(s) { // an earlier deployment has begun the update
-				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}}, s.GetService().GetTarget(), nil)
+				d.await(progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: convergence.Goal{Update: true}}, s.GetService().GetTarget(), nil)
 			}
 			continue
 		}
@@ -129,7 +130,7 @@ func (d *deployment) newOutsideUpdate(old *controlv1.ServiceView, versions []*ve
 	return update{
 		request: &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(svc.GetId()), Version: svc.GetMeta().GetVersion(),
 			Spec: svc.GetSpec(), Template: template},
-		goal:        progress.Goal{Update: true, NoRun: svc.GetSpec().GetSchedule() != nil},
+		goal:        convergence.Goal{Update: true, NoRun: svc.GetSpec().GetSchedule() != nil},
 		differences: d.versionDifferences(svc, versions),
 	}
 }

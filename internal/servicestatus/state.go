@@ -190,6 +190,14 @@ func (j *judge) jobState() controlv1.ServiceStatus_State {
 	return Failed
 }
 
+// Outage returns how a service is down, to follow its name in messages.
+func Outage(s *controlv1.ServiceStatus) string {
+	if s.GetWithdrawn() > 0 {
+		return "is down, none of its tasks passes its health check"
+	}
+	return "is down, none of its tasks runs"
+}
+
 // DescribeLeftOut returns why slots are left out: "dev02 is paused; dev03 is down".
 func DescribeLeftOut(s *controlv1.ServiceStatus) string {
 	text := strings.Join(s.GetLeftOutCauses(), "; ")
