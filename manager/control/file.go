@@ -214,19 +214,25 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 		if len(used.oldTasks) > 0 {
 			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for tasks of %s that have an older revision, until an update replaces them", ft.name, name, display.ServiceNames(used.oldTasks)))
 		}
+		for _, stack := range used.stacks {
+			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for a rollback of stack %s, until newer deployments replace that history", ft.name, name, stack))
+		}
 		return errors.Join(tx.Release(ft.claim, name, x), ft.retire(tx, f))
 	})
 	return a.Object.Bytes(), warnings, err
 }
 
-// retire deletes a secret or config without a name. While a service, a rollback or old tasks can need its data, the store
-// keeps it.
+// retire deletes a secret or config without a name. While a service, a rollback, old tasks or the history of a stack can need
+// its data, the store keeps it.
 func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
 	x := id.Of(f.GetId())
 	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) }); err != nil {
 		return err
 	}
-	for range tx.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
+	// A team does not see the history of other stacks, which can be older than the team.
+	for c := range tx.Whole().ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
+		key := store.ClaimKey(c.GetKind(), c.GetKey())
+		tx.Expect(store.KindClaim, key, tx.Base().Whole().Version(store.KindClaim, key)) // if the claim ends first, nothing deletes the data
 		f = store.WithoutData(f)
 		f.Removing = true
 		return tx.PutFile(f)

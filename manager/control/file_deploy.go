@@ -90,7 +90,10 @@ func tryVersion(tx *store.Tx, v *controlv1.TrialVersion, unwritten int) error {
 	if !slices.Contains(ft.versions(tx.Snapshot, named), next) {
 		next = id.New()
 	}
-	return ft.deployVersion(tx, named, &modelv1.File{Id: next.Bytes()}, unwritten+int(v.GetSize()))
+	if tx.File(next) == nil {
+		unwritten += int(v.GetSize())
+	}
+	return ft.deployVersion(tx, named, &modelv1.File{Id: next.Bytes()}, unwritten)
 }
 
 // findNamed returns the version of a secret or config that has the name, for a deployment.
@@ -139,6 +142,7 @@ func (ft fileType) deployVersion(tx *store.Tx, named, next *modelv1.File, unwrit
 		return err
 	}
 	stored := tx.File(x)
+	countsForTeam := stored != nil && !teams.OnlyHistoryKeeps(tx.Snapshot, stored)
 	if stored != nil {
 		next = store.WithoutData(stored)
 		next.Removing, next.Replaces, next.Rotation = false, nil, nil
@@ -157,7 +161,7 @@ func (ft fileType) deployVersion(tx *store.Tx, named, next *modelv1.File, unwrit
 	former := store.WithoutData(named)
 	former.Rotation = nil
 	err := errors.Join(tx.Release(ft.claim, name, id.Of(named.GetId())), tx.Claim(ft.claim, name, x), tx.PutFile(next), ft.retire(tx, former))
-	if err != nil || stored != nil {
+	if err != nil || countsForTeam {
 		return err
 	}
 	return teams.AdmitVersion(tx, ft.name, name, unwritten)

@@ -48,13 +48,14 @@ type fileUser struct {
 
 // users returns the services that should run with one of the versions, by name. Services that are
 // being removed do not count, nor do one-off jobs: they keep their version, and their claims keep its data.
+// The records of deployments have claims too, and are not users.
 func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser) {
 	seen := make(map[id.ID]bool)
 	for _, x := range versions {
 		for c := range snap.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 			owner := id.Of(c.GetOwner())
 			svc := snap.Service(owner)
-			if seen[owner] || svc.GetRemoving() || svc.GetOneOff() != nil {
+			if svc == nil || seen[owner] || svc.GetRemoving() || svc.GetOneOff() != nil {
 				continue
 			}
 			seen[owner] = true

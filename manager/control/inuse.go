@@ -17,14 +17,19 @@ type users struct {
 	now        []string // sorted
 	previously []string // only a revision before the last update uses the object, which a rollback restores
 	oldTasks   []string // only tasks of an even older revision use the object
+	stacks     []string // the stacks whose history keeps the config
 }
 
 // servicesUsing returns the services that have a claim on an object of this kind. uses reports
 // whether a template refers to the object. It releases the claims of services that do not use the
-// object any more.
+// object any more. The claim of a deployment lasts as long as its record.
 func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.TaskTemplate) bool) (u users, err error) {
 	for _, c := range slices.Collect(tx.ClaimsOn(store.InUse(kind), x.String()+"/")) {
 		owner := id.Of(c.GetOwner())
+		if d := tx.Deployment(owner); d != nil {
+			u.stacks = append(u.stacks, d.GetStack())
+			continue
+		}
 		svc := tx.Service(owner)
 		usedBy := func(number uint64) bool { return uses(tx.Revision(owner, number).GetTemplate()) }
 		switch {
@@ -45,6 +50,8 @@ func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.Ta
 	slices.Sort(u.now)
 	slices.Sort(u.previously)
 	slices.Sort(u.oldTasks)
+	slices.Sort(u.stacks)
+	u.stacks = slices.Compact(u.stacks)
 	return u, nil
 }
 

@@ -18,7 +18,9 @@ func (r rotation) renewEarlierRevisions() error {
 	var services []id.ID
 	for _, version := range r.kind.versions(r.tx.Snapshot, r.next) {
 		for c := range r.tx.ClaimsOn(store.InUse(r.kind.storeKind()), version.String()+"/") {
-			services = append(services, id.Of(c.GetOwner()))
+			if owner := id.Of(c.GetOwner()); r.tx.Service(owner) != nil { // the record of a deployment keeps its version
+				services = append(services, owner)
+			}
 		}
 	}
 	slices.SortFunc(services, func(a, b id.ID) int { return bytes.Compare(a[:], b[:]) })

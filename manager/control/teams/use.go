@@ -23,6 +23,7 @@ func Part(snap *store.Snapshot, team *modelv1.Team) *store.Snapshot {
 
 // UseOf returns what counts against the limits of a team. Objects, files and ports count while the state has a record of them, also after
 // their removal. Tasks and volumes count from the request for them. Tasks that are stopping do not count; the reconcile loop limits them.
+// The versions of configs that only the history of a stack keeps do not count either, because the history has its own limit.
 func UseOf(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
 	part, own, others := Part(snap, team), &holdings{}, &holdings{}
 	collect(part, func(name string) *holdings {
@@ -75,9 +76,27 @@ func collect(snap *store.Snapshot, of func(name string) *holdings) {
 	}
 	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
 		for f := range snap.Files(kind) {
-			of(f.GetSpec().GetName()).plain.AddObject(len(f.GetData()), f.GetRemoving())
+			if !OnlyHistoryKeeps(snap, f) {
+				of(f.GetSpec().GetName()).plain.AddObject(len(f.GetData()), f.GetRemoving())
+			}
 		}
 	}
+}
+
+// OnlyHistoryKeeps reports whether f is a removed or replaced version of a config that the state has only for a rollback to the
+// record of a deployment. Such a version does not count against the limits of its team.
+func OnlyHistoryKeeps(snap *store.Snapshot, f *modelv1.File) (kept bool) {
+	if !f.GetRemoving() {
+		return false
+	}
+	whole := snap.Whole()
+	for c := range whole.ClaimsOn(store.InUse(store.KindConfig), id.Of(f.GetId()).String()+"/") {
+		if whole.Deployment(id.Of(c.GetOwner())) == nil {
+			return false
+		}
+		kept = true
+	}
+	return kept
 }
 
 func (h *holdings) use(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
