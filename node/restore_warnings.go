@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // maxNamedUsers limits the users that a warning names. It counts the others.
@@ -45,6 +46,11 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	for range snap.Issuers() {
 		warnings = append(warnings, `the rules for logins are those of the backup, even if they were removed after it: check them with "ctl issuer ls" and "ctl issuer inspect"`)
 		break
+	}
+	for d := range snap.OpenDeployments() {
+		if d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING {
+			warnings = append(warnings, fmt.Sprintf("deployment %d of stack %s was running at the time of the backup, and does not continue: deploy the stack again", d.GetNumber(), d.GetStack()))
+		}
 	}
 	if snap.Cluster().GetSpec().GetAutolock() {
 		warnings = append(warnings, `the unlock key is that of the backup, even if it was rotated after it: store the key of "ctl swarm unlock-key" before this manager restarts`)

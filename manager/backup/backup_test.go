@@ -210,6 +210,9 @@ func TestCheckFindsInconsistencies(t *testing.T) {
 		"use of an unknown secret": {changed(func(s *sample) *logv1.Operation {
 			return claim(store.InUse(store.KindSecret), store.InUseKey(other, s.web), s.web)
 		}), "uses secret " + other.String() + ", and one of them does not exist"},
+		"history with an unknown config": {func(*sample) []*logv1.Operation {
+			return []*logv1.Operation{putDeployment(other, "bank"), claim(store.InUse(store.KindConfig), store.InUseKey(id.New(), other), other)}
+		}, "deployment 1 of stack bank keeps config"},
 		"stack without team":         {one(claim(store.ClaimTeamStack, "shop", other)), `the stack "shop" belongs to team`},
 		"claim without owner":        {one(claim("x", "80", other)), "which does not exist"},
 		"port without service":       {one(claim(store.ClaimPort, "tcp/80", other)), "the port tcp/80 belongs to service"},

@@ -36,6 +36,7 @@ func (im *Image) Check(now time.Time) []string {
 	c.files()
 	c.teams()
 	c.issuers()
+	c.deployments()
 	c.claims()
 	if c.omitted > 0 {
 		c.problems = append(c.problems, fmt.Sprintf("%d more problems", c.omitted))
@@ -250,6 +251,23 @@ func (c *checker) issuers() {
 	}
 }
 
+// deployments checks the order of each stack's history. The problems do not contain settings or credentials.
+func (c *checker) deployments() {
+	var previous *modelv1.Deployment
+	running := map[string]bool{}
+	for d := range c.snap.Deployments() {
+		stack, number := d.GetStack(), d.GetNumber()
+		c.require(stack != "" && number > 0, "deployment %s has no stack or no number", id.Of(d.GetId()).Short())
+		c.checkVersions(fmt.Sprintf("deployment %d of stack %s", number, stack), d.GetMeta())
+		c.require(previous.GetStack() != stack || previous.GetNumber() != number, "stack %s has two deployments with the number %d", stack, number)
+		if d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING {
+			c.require(!running[stack], "stack %s has two running deployments", stack)
+			running[stack] = true
+		}
+		previous = d
+	}
+}
+
 // overlaps reports whether a subnet of n overlaps with a range of addresses.
 func overlaps(n *modelv1.Network, text string) bool {
 	block, err := netip.ParsePrefix(text)
@@ -294,6 +312,10 @@ func (c *checker) claims() {
 			exists := c.snap.File(x) != nil
 			if cl.GetKind() == store.InUse(store.KindNetwork) {
 				exists = c.snap.Network(x) != nil
+			}
+			if d := c.snap.Deployment(owner); d != nil && cl.GetKind() == store.InUse(store.KindConfig) {
+				c.require(err == nil && exists, "deployment %d of stack %s keeps config %s, which does not exist", d.GetNumber(), d.GetStack(), used)
+				continue
 			}
 			c.require(err == nil && exists && c.snap.Service(owner) != nil, "service %s uses %s %s, and one of them does not exist",
 				owner.Short(), strings.TrimSuffix(cl.GetKind(), "-in-use"), used)

@@ -111,6 +111,12 @@ func putSecret(x id.ID, name, data string) *logv1.Operation {
 	}}}
 }
 
+func putDeployment(x id.ID, stack string) *logv1.Operation {
+	return &logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: &modelv1.Deployment{
+		Id: x.Bytes(), Stack: stack, Number: 1, State: modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING,
+	}}}
+}
+
 func createTask(x, service, node id.ID, revision uint64) *logv1.Operation {
 	return &logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 		Id: x.Bytes(), Service: service.Bytes(), Revision: revision, Slot: 1, Node: node.Bytes(),
@@ -142,7 +148,11 @@ func newSample(t fatal) *sample {
 		putSecret(secret, "password", "hunter2"), claim(store.ClaimSecretName, "password", secret), claim(store.InUse(store.KindSecret), store.InUseKey(secret, s.web), s.web),
 		putService(s.web, "web", func(svc *modelv1.Service) { svc.Spec.Ports = []*modelv1.PublishedPort{{Published: 443, Target: 443}} }),
 		claim(store.ClaimServiceName, "web", s.web), claim(store.ClaimPort, "tcp/443", s.web), claim(store.ClaimPort, "tcp/9000/"+s.web.String(), s.web), putRevision(s.web, 1))
-	s.do(t, createTask(s.task, s.web, s.nodes[0], 1))
+	deployment, config := id.New(), &modelv1.File{
+		Id: id.New().Bytes(), Kind: modelv1.FileKind_FILE_KIND_CONFIG, Spec: &modelv1.FileSpec{Name: "shop_conf"}, Data: []byte("old"), Removing: true,
+	}
+	s.do(t, putDeployment(deployment, "shop"), claim(store.InUse(store.KindConfig), store.InUseKey(id.Of(config.GetId()), deployment), deployment),
+		&logv1.Operation{Op: &logv1.Operation_PutFile{PutFile: config}}, createTask(s.task, s.web, s.nodes[0], 1))
 	s.do(t, report(s.task, s.nodes[0], modelv1.TaskState_TASK_STATE_RUNNING))
 	return s
 }
