@@ -102,7 +102,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	c := ObjectCounts{
 		Objects: map[string]int{
 			"nodes": n.Nodes, "members": n.Members, "services": n.Services, "revisions": n.Revisions,
-			"tasks": n.Tasks, "claims": n.Claims, "answered_requests": n.Answered,
+			"tasks": n.Tasks, "claims": n.Claims, "answered_requests": n.Answered, "deployments": n.Deployments,
 		},
 		Tasks: map[string]int{}, Nodes: map[string]int{}, Availability: map[string]int{},
 		Certificates: map[string]int{"good": 0, "late": 0, "expired": 0},
