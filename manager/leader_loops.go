@@ -95,6 +95,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "leases", step: m.components.dispatch.Lead},
 		{name: "membership", action: "KeepManagers", step: m.components.membership.Run},
 		{name: "reconcile", step: m.components.reconcile.Run},
+		{name: "deployments", action: "DeployStack", step: func(ctx context.Context) error { return m.components.control.RunDeployments(ctx, m.cfg.Log) }},
 		{name: "cluster volumes", step: m.keepClusterVolumes},
 		{name: "events", step: m.publishLeaderEvents},
 		{name: "tokens", action: "KeepTokens", step: func(ctx context.Context) error { return m.components.registry.Run(ctx, m.cfg.Log) }},

@@ -126,7 +126,8 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	s.every(5, s.stepMembers)
 
 	loop := reconcile.New(reconcile.Config{DB: s.DB, Store: s.Store, Log: discard})
-	s.running.Go(func() { _ = loop.Run(s.ctx) }) // it ends with the test
+	s.running.Go(func() { _ = loop.Run(s.ctx) })                         // it ends with the test
+	s.running.Go(func() { _ = s.Server.RunDeployments(s.ctx, discard) }) // it ends with the test
 	s.every(1, func(context.Context) error { s.stepTasks(); return nil })
 	s.every(2, s.confirmPorts)
 	s.every(10, func(ctx context.Context) error { return control.RotateSecrets(ctx, s.DB, discard) })

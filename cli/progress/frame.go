@@ -86,7 +86,7 @@ func (r report) slotLine(s *controlv1.SlotStatus) (line slotLine, awaited bool) 
 	case s.GetLeftOut() && s.GetRunning():
 		line.step = "not updated until the node accepts a new task"
 	case fault != "" && !isNextAttempt && line.volumeFault == "":
-		line.fault = cut(fault)
+		line.fault = Cut(fault)
 	case task.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD:
 		line.step = formatter.SuccessorStep(view)
 		line.handover = r.Name() + "." + s.GetName() + ": " + line.step
@@ -118,7 +118,8 @@ func (r report) task(id []byte) *controlv1.TaskView {
 	return nil
 }
 
-func cut(text string) string {
+// Cut returns a text as one short line.
+func Cut(text string) string {
 	return formatter.Cut(strings.Join(strings.Fields(text), " "), maxErrorWidth)
 }
 
@@ -145,7 +146,7 @@ func (r report) Frame() []Line {
 	}
 	if r.Total > maxSlotLines {
 		if failure != "" {
-			lines = append(lines, Line{Text: "last failure: " + cut(failure)})
+			lines = append(lines, Line{Text: "last failure: " + Cut(failure)})
 		}
 		return lines
 	}
@@ -195,7 +196,7 @@ func (s slotLine) format(width int) Line {
 	}
 	plain := "" // in a log, the reason of the last failure is worth more than the state of the next attempt
 	if s.failure != "" {
-		plain = text + cut(s.failure)
+		plain = text + Cut(s.failure)
 	}
 	if s.pull != "" || s.step != "" {
 		text += cmp.Or(s.step, taskstate.Name(s.state))

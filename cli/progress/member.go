@@ -47,9 +47,9 @@ func Summary(t *convergence.Tracker, pulls bool) string {
 	r := report{t.Report()}
 	switch fault := t.Outcome().Fault; {
 	case fault != nil:
-		return "failed: " + cut(fault.Error())
+		return "failed: " + Cut(fault.Error())
 	case t.IsStable() && r.LeftOut() > 0:
-		return "left out: " + cut(servicestatus.DescribeLeftOut(r.Status))
+		return "left out: " + Cut(servicestatus.DescribeLeftOut(r.Status))
 	case t.IsStable():
 		return cmp.Or(r.promotionText(), "converged")
 	case r.Converged:

@@ -45,6 +45,7 @@ func readFiles(c *cli.Context, s *iostreams.Streams) (*composefile.File, error) 
 // A source is a stack as its files describe it.
 type source struct {
 	*stackspec.Stack
+	// file is nil in a rollback.
 	file *composefile.File
 }
 
@@ -86,9 +87,9 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 	out.checkObjects()
 	out.checkDoubleNames()
 	if wrongTypes == nil && len(out.Faults) == 0 {
-		return out, nil // checkState compares the ports, also with those of other stacks
+		return out, nil // the leader compares the ports, also with those of other stacks
 	}
-	out.checkPorts(make(map[port][]publisher))
+	out.checkPorts()
 	return out, errors.Join(brief(wrongTypes), out.err())
 }
 
@@ -111,18 +112,39 @@ func (s source) checkObjects() {
 	}
 	for _, f := range s.Files {
 		if f.Declared != "" {
-			addFault(f.Path, filespec.Check(f.Kind, f.Spec, firstData(f)))
+			addFault(f.Path, filespec.Check(f.Kind, f.Spec, []byte("the leader chooses the data")))
 		} else if !f.External {
 			addFault(f.Path, filespec.Check(f.Kind, f.Spec, f.Data))
 		}
 	}
 	for _, svc := range s.Services {
-		_, _, err := completeService(nil, svc.Spec, connected(svc))
+		_, _, err := servicespec.Complete(svc.Spec, connected(svc))
 		addFault(svc.Path, err)
 		addFault(svc.Path, filespec.CheckReferences(svc.Spec.GetName(), svc.Template))
 		addFault(svc.Path.With("networks"), servicespec.CheckNetworks(svc.Spec.GetName(), svc.Networks))
 		if len(svc.Networks) > 0 { // otherwise the service has a network that does not exist
 			addFault(svc.Path.With("ports"), portspec.Check(svc.Spec, connected(svc)))
+		}
+	}
+}
+
+// checkPorts adds a fault for each port that two services publish. In mode host, they can have it on different nodes.
+func (s source) checkPorts() {
+	type publisher struct {
+		service string
+		onHost  bool
+	}
+	first := make(map[portspec.Port]publisher)
+	for _, svc := range s.Services {
+		for i, p := range portspec.All(svc.Spec, svc.Template) {
+			port, by := portspec.Of(p), publisher{svc.Spec.GetName(), i >= len(svc.Spec.GetPorts())}
+			switch other, isTaken := first[port]; {
+			case !isTaken:
+				first[port] = by
+			case port.Number != 0 && other.service != by.service && (!other.onHost || !by.onHost):
+				text := fmt.Sprintf("port %d/%s is already published by service %s", port.Number, portspec.ProtocolName(p.GetProtocol()), other.service)
+				s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path.With("ports"), Text: text})
+			}
 		}
 	}
 }
@@ -173,6 +195,9 @@ func (s source) addFault(at stackspec.Path, err error) {
 
 // sorted returns faults in the order of their lines.
 func (s source) sorted(faults []stackspec.Fault) []stackspec.Fault {
+	if s.file == nil {
+		return faults
+	}
 	places := make(map[string]composefile.Place, len(faults)) // each costs a search in the files
 	for _, f := range faults {
 		places[f.Path.String()] = s.file.At(f.Path...)
@@ -181,6 +206,12 @@ func (s source) sorted(faults []stackspec.Fault) []stackspec.Fault {
 }
 
 func (s source) describe(f stackspec.Fault) string {
+	switch {
+	case len(f.Path) == 0:
+		return f.Text
+	case s.file == nil:
+		return fmt.Sprintf("%s: %s", f.Path, f.Text)
+	}
 	return fmt.Sprintf("%s: %s: %s", s.file.At(f.Path...), f.Path, f.Text)
 }
 

@@ -13,13 +13,13 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// checkLevel adds a fault for each setting that the swarm cannot run yet. The check of each request would refuse these
-// settings too, but only in the middle of the deployment.
-func (d *deployment) checkLevel(ctx context.Context) error {
+// checkLevel adds a fault for each setting that the swarm cannot run yet. The check of the request would refuse these
+// settings too, but without their lines.
+func (d source) checkLevel(ctx context.Context, api *conn.Conn) error {
 	for _, s := range d.Services {
 		needs := featurelevel.Needs(&controlv1.UpdateServiceRequest{Spec: s.Spec, Template: s.Template, Canaries: s.Canaries})
 		for _, need := range slices.CompactFunc(needs, func(a, b featurelevel.Need) bool { return a.Title == b.Title }) {
-			text, err := d.levelFault(ctx, need.Title, need.Level)
+			text, err := levelFault(ctx, api, need.Title, need.Level)
 			if err != nil {
 				return err
 			}
@@ -32,8 +32,8 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 }
 
 // levelFault returns the text of the fault for a setting, or "" if the swarm has the level of the setting.
-func (d *deployment) levelFault(ctx context.Context, setting string, level uint32) (string, error) {
-	err := conn.NeedFeatureLevel(ctx, d.api, setting, level)
+func levelFault(ctx context.Context, api *conn.Conn, setting string, level uint32) (string, error) {
+	err := conn.NeedFeatureLevel(ctx, api, setting, level)
 	if errdefs.IsFailedPrecondition(err) {
 		return err.Error() + "; " + rpc.FeatureLevelHint, nil
 	}

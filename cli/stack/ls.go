@@ -10,7 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -28,7 +28,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 		Usage:   "list the stacks",
 		Flags:   append(formatter.ListFlags(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			found, err := listServices(ctx, api, &controlv1.Filter{Labels: []string{stackspec.NamespaceLabel}})
+			found, err := listServices(ctx, api, &controlv1.Filter{Labels: []string{clusterspec.StackLabel}})
 			if err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 func rows(services []*controlv1.ServiceView) []formatter.Row {
 	count := make(map[string]int)
 	for _, v := range services {
-		count[v.GetService().GetSpec().GetLabels()[stackspec.NamespaceLabel]]++
+		count[v.GetService().GetSpec().GetLabels()[clusterspec.StackLabel]]++
 	}
 	var out []formatter.Row
 	for _, name := range slices.SortedFunc(maps.Keys(count), natural.Compare) {

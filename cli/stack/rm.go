@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -21,7 +22,7 @@ func rm(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "rm",
 		Aliases:     []string{"remove", "down"},
-		Usage:       "remove stacks: their services, secrets, configs and networks",
+		Usage:       "remove stacks: their services, secrets, configs, networks and history",
 		ArgsUsage:   "STACK...",
 		Description: `The volumes stay, with their data. "ctl volume rm" removes them.`,
 		Flags: []cli.Flag{
@@ -48,6 +49,11 @@ func rm(s *iostreams.Streams) *cli.Command {
 // remove removes the objects of a stack. Services come first, because the others can only be removed
 // when no service uses them. An object that a service of another stack uses does not keep the others.
 func remove(ctx context.Context, api *conn.Conn, name string) error {
+	// A running deployment would create the services again. A manager with version 0.4 has none.
+	_, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.CancelDeployment, &controlv1.CancelDeploymentRequest{Stack: name, RemoveHistory: true})
+	if err != nil && !errdefs.IsNotImplemented(err) {
+		return err
+	}
 	services, err := listServices(ctx, api, inStack(name))
 	if err != nil {
 		return err

@@ -1,13 +1,11 @@
 // Package stack implements "ctl stack", which deploys services together with their networks, secrets
 // and configs from a stack file.
 //
-// It compares a stack with the swarm, and owns the order in which objects are created, changed and removed.
-// Package composefile reads stack files, and package stackspec translates them into objects with Docker's
-// names and labels, so that the docker command and ctl can manage the same stacks.
+// It reads the files, sends the stack to the leader, and shows the plan, the progress and the history. Package composefile reads
+// stack files, and package stackspec translates them into objects with Docker's names and labels, so that the docker command and ctl
+// can manage the same stacks. The leader decides what changes and in which order: see manager/control/deployments.
 //
-// Invariant: the first object is changed only after everything that can be checked before has been checked,
-// a service is changed at most once and only after its dependencies are met, and deploying the same files
-// again changes nothing.
+// Invariant: a deployment does not depend on the command that has started it.
 package stack
 
 import (
@@ -19,7 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
-	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/natural"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -29,7 +27,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "stack",
 		Usage:       "deploy and manage stacks: services with their networks, secrets and configs",
-		Subcommands: []*cli.Command{config(s), deploy(s), diff(s), ls(s), ps(s), rm(s), services(s)},
+		Subcommands: []*cli.Command{cancel(s), config(s), deploy(s), diff(s), history(s), ls(s), ps(s), rm(s), rollback(s), services(s)},
 	}
 }
 
@@ -44,7 +42,7 @@ var (
 
 // inStack returns the filter for the objects of a stack.
 func inStack(name string) *controlv1.Filter {
-	return &controlv1.Filter{Labels: []string{stackspec.NamespaceLabel + "=" + name}}
+	return &controlv1.Filter{Labels: []string{clusterspec.StackLabel + "=" + name}}
 }
 
 // listServices returns the services that match the filter by name, without those that are being

@@ -8,10 +8,9 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 )
 
-// A step creates, changes or removes one object of a stack.
+// A step removes one object of a stack.
 type step struct {
-	// text says what the step does, in Docker's words: "Creating network shop_default". A step without a text only
-	// sends new credentials.
+	// text says what the step does, in Docker's words: "Removing network shop_default".
 	text string
 	do   func(context.Context) error
 }
@@ -30,10 +29,8 @@ func runAll(ctx context.Context, api *conn.Conn, steps []step) error {
 }
 
 func (s step) run(ctx context.Context, api *conn.Conn) error {
-	if s.text != "" {
-		if err := api.Streams().Println("%s", s.text); err != nil {
-			return err
-		}
+	if err := api.Streams().Println("%s", s.text); err != nil {
+		return err
 	}
 	return s.do(ctx)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicestatus"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A Tracker follows one service until its tasks have stayed up for the monitoring time, or until it will not converge. Set the
@@ -141,4 +142,14 @@ func (t *Tracker) Outcome() Outcome {
 		return Outcome{Fault: t.err}
 	}
 	return Outcome{Partial: t.partial, Warning: t.report.warning()}
+}
+
+// TrackerOfStep returns the tracker for the service of a deployment's step that has started. The tasks of a step that has converged
+// before do not need another monitoring.
+func TrackerOfStep(name string, s *modelv1.StepStatus) *Tracker {
+	g := s.GetGoal()
+	return &Tracker{
+		Name: name, Unchanged: g.GetVersion() == 0 || s.GetState() != modelv1.StepState_STEP_STATE_STARTED,
+		Goal: Goal{Update: g.GetUpdate(), Rollback: g.GetRollback(), NoRun: g.GetNoRun(), Version: g.GetVersion(), MountsFrom: g.GetVersion(), LimitFaults: g.GetLimitFaults()},
+	}
 }

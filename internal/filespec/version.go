@@ -31,12 +31,12 @@ func IsRotating(f *modelv1.File) bool {
 // DifferOnlyInVersions reports whether two templates differ at most in the versions of their secrets and configs, and in
 // forced restarts.
 func DifferOnlyInVersions(a, b *modelv1.TaskTemplate) bool {
-	return proto.Equal(withoutVersions(a), withoutVersions(b))
+	return proto.Equal(WithoutVersions(a), WithoutVersions(b))
 }
 
-// withoutVersions returns a copy of t that refers to secrets and configs only by name. It sorts the references, because an
+// WithoutVersions returns a copy of t that refers to secrets and configs only by name. It sorts the references, because an
 // update that removes and adds one changes their order.
-func withoutVersions(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
+func WithoutVersions(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	if t == nil {
 		return nil
 	}

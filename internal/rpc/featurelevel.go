@@ -35,7 +35,7 @@ func RefuseBelowFloor(level uint32) error {
 func NeedOf(request proto.Message) featurelevel.Need {
 	need := featurelevel.Highest(request)
 	switch request.(type) {
-	case *controlv1.CreateServiceRequest, *controlv1.UpdateServiceRequest, *controlv1.UpdateClusterRequest:
+	case *controlv1.CreateServiceRequest, *controlv1.UpdateServiceRequest, *controlv1.UpdateClusterRequest, *controlv1.DeployStackRequest:
 		need.Level = max(need.Level, featurelevel.Floor)
 	}
 	return need

@@ -150,7 +150,7 @@ func (c *call) serveTeams(ctx context.Context, impl any, serve func(impl any) (r
 		return Errorf(errdefs.ErrPermissionDenied, "%s: not for the users of teams", c.method.name)
 	}
 	p := c.method.policy
-	scoped, err := server.ForTeams(ctx, c.permittedTeams(), p.GetLeader() || p.GetRecords())
+	scoped, err := server.ForTeams(ctx, c.permittedTeams(), p.GetLeader() && !p.GetUnmetered() || p.GetRecords())
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ type wanted struct {
 
 // An origin is a set of the ways in which a change arises. Rollbacks and rotations use settings that the managers have accepted
 // before, so that newer rules for settings cannot prevent them.
-type origin uint8
+type origin uint16
 
 const (
 	newSettings origin = 1 << iota // create and update
@@ -73,7 +73,9 @@ const (
 	imageCheck  // registries have shown more proofs; nothing else changes
 	teamRelease // the service loses its team; only its withheld names change
 	promotion   // only the number of canaries changes
+	comparison  // a deployment asks which settings an update would store; nothing changes
 
+	anySettings = newSettings | comparison
 	anyRequest  = newSettings | rollback
 	anyRevision = anyRequest | fileRotation | teamRules
 )
@@ -84,20 +86,21 @@ var admissionSteps = []struct {
 	origins origin
 }{
 	{(*admission).keepOneOff, anyRequest},
-	{(*admission).findTeam, anyRequest},
-	{(*admission).chooseDefaults, newSettings},
+	{(*admission).findTeam, anyRequest | comparison},
+	{(*admission).chooseDefaults, anySettings},
 	{(*admission).pinImage, newSettings},
-	{(*admission).prepareNodePlugin, newSettings},
-	{(*admission).resolveAndValidate, newSettings},
+	{(*admission).prepareNodePlugin, anySettings},
+	{(*admission).resolveAndValidate, anySettings},
 	{(*admission).claimName, newSettings},
 	{(*admission).checkAgainstOld, newSettings},
-	{(*admission).inherit, newSettings},
-	{(*admission).checkMinimum, newSettings},
+	{(*admission).inherit, anySettings},
+	{(*admission).checkMinimum, anySettings},
 	{(*admission).checkSurplusCanStop, newSettings},
-	{(*admission).chooseUserns, newSettings},
+	{(*admission).chooseUserns, anySettings},
+	{(*admission).keepHostPorts, anySettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
-	{(*admission).keepPortLimits, newSettings},
-	{(*admission).limitTasksOfTeam, newSettings},
+	{(*admission).keepPortLimits, anySettings},
+	{(*admission).limitTasksOfTeam, anySettings},
 	{(*admission).checkFeatureLevel, newSettings},
 	{(*admission).adaptEarlierRevisions, rollback}, // those that version 0.3 has stored
 	{(*admission).revise, anyRevision | promotion},
@@ -205,7 +208,7 @@ func (a *admission) inherit() error {
 func (a *admission) prepareMountsAndHostPorts() error {
 	return faults.Join(
 		inSetting(volumesSetting, volumes.PrepareMounts(a.tx, volumes.ServiceChange{Service: a.svc, Spec: a.spec, Next: a.template, Running: a.running, Stack: a.stack})),
-		inSetting(portsSetting, chooseHostPorts(a.tx, a.spec, a.template, a.running.GetHostPorts())))
+		inSetting(portsSetting, chooseHostPorts(a.tx, a.spec, a.template)))
 }
 
 func (a *admission) checkWriters() error {

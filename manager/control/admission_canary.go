@@ -8,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
@@ -101,7 +102,7 @@ func (a *admission) canaryWarnings() (warnings []string) {
 // ownLabels returns the labels of a service without the one that each deployment of a new image changes.
 func ownLabels(spec *modelv1.ServiceSpec) map[string]string {
 	labels := maps.Clone(spec.GetLabels())
-	delete(labels, "com.docker.stack.image")
+	delete(labels, clusterspec.StackImageLabel)
 	return labels
 }
 

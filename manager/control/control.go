@@ -6,7 +6,7 @@
 // reconcile creates and places tasks, and membership changes the raft group. Package rpc
 // authorizes the callers and selects the manager.
 //
-// The Server embeds those of the packages nodes, volumes, clustervolumes, logins and explain. They and this package find objects with package
+// The Server embeds those of the packages nodes, volumes, clustervolumes, logins, explain and deployments. They and this package find objects with package
 // lookup, show them with package display and commit changes with package request. A service changes only through
 // admissionSteps. The user of a team reaches only the server of ForTeams.
 //
@@ -34,6 +34,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
+	"github.com/skep-project/skep/manager/control/deployments"
 	"github.com/skep-project/skep/manager/control/events"
 	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/logins"
@@ -123,7 +124,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// A Server serves the API on one manager. It has no state of its own.
+// A Server serves the API on one manager. Apart from its engine for deployments, it has no state of its own.
 type Server struct {
 	// UnsafeControlServer has no default methods, so the compiler finds a method of the API that no part has.
 	controlv1.UnsafeControlServer
@@ -132,8 +133,11 @@ type Server struct {
 	*clusterVolumeServer
 	*loginServer
 	*explainServer
+	*deploymentServer
 
-	cfg       Config
+	cfg Config
+	// engine is the same in the servers for teams.
+	engine    *deployments.Engine
 	fetches   *rate.Limiter // see fetchRate
 	teamRates teams.Rates
 	keptPorts teams.KeptPorts
@@ -150,6 +154,7 @@ type (
 	clusterVolumeServer = clustervolumes.Server
 	loginServer         = logins.Server
 	explainServer       = explain.Server
+	deploymentServer    = deployments.Server
 )
 
 var _ controlv1.ControlServer = (*Server)(nil)
@@ -159,17 +164,24 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	return newServer(cfg), nil
+	var s *Server
+	engine := deployments.NewEngine(cfg.DB, func(ctx context.Context, teams []string, isChange bool) (deployments.Control, error) {
+		return s.deploymentControl(ctx, teams, isChange)
+	})
+	s = newServer(cfg, engine)
+	return s, nil
 }
 
-func newServer(cfg Config) *Server {
-	s := &Server{cfg: cfg, fetches: rate.NewLimiter(fetchRate, fetchBurst)}
+func newServer(cfg Config, engine *deployments.Engine) *Server {
+	s := &Server{cfg: cfg, engine: engine, fetches: rate.NewLimiter(fetchRate, fetchBurst)}
 	s.ensureServiceCA = func(ctx context.Context) error { return servicekeys.Ensure(ctx, cfg.DB) }
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
 	s.clusterVolumeServer = clustervolumes.New(clustervolumes.Config{DB: cfg.DB, FindSecret: secrets.find})
-	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer})
+	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer,
+		Revoke: engine.Revoke})
 	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
+	s.deploymentServer = deployments.NewServer(engine, forDeployments{s})
 	return s
 }
 

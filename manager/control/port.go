@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -170,21 +171,26 @@ func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port portspec.Port
 	})
 }
 
-// chooseHostPorts chooses the published ports that a template leaves open for the nodes of its tasks. The tasks get the
-// same port on each node. before are the host ports that the service has now, and keeps.
-func chooseHostPorts(tx *store.Tx, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, before []*modelv1.PublishedPort) error {
-	if len(tpl.GetNetworks()) > 0 {
-		portspec.KeepChosen(before, tpl.GetHostPorts())
+// keepHostPorts completes the ports that the template leaves open for the nodes of its tasks, if their numbers are decided already.
+func (a *admission) keepHostPorts() error {
+	if len(a.template.GetNetworks()) > 0 {
+		portspec.KeepChosen(a.running.GetHostPorts(), a.template.GetHostPorts())
+		return nil
 	}
+	for _, p := range a.template.GetHostPorts() { // the containers share the network of their host
+		p.Published = cmp.Or(p.GetPublished(), p.GetTarget())
+	}
+	return nil
+}
+
+// chooseHostPorts chooses the other ports that a template leaves open. The tasks get the same port on each node.
+func chooseHostPorts(tx *store.Tx, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
 	for _, p := range tpl.GetHostPorts() {
-		switch {
-		case p.GetPublished() != 0:
-		case len(tpl.GetNetworks()) == 0: // the containers share the network of their host
-			p.Published = p.GetTarget()
-		default:
-			if err := choosePort(tx, p, slices.Concat(spec.GetPorts(), tpl.GetHostPorts())); err != nil {
-				return err
-			}
+		if p.GetPublished() != 0 {
+			continue
+		}
+		if err := choosePort(tx, p, slices.Concat(spec.GetPorts(), tpl.GetHostPorts())); err != nil {
+			return err
 		}
 	}
 	return nil

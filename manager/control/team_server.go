@@ -23,6 +23,10 @@ var _ rpc.TeamServer = (*Server)(nil)
 // ForTeams returns the server for a call by the user of some teams. It has the same handlers. But its Config has no CA, and
 // its state, its nodes and its events have only the objects of the teams. A new field of Config is missing there.
 func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (any, error) {
+	return s.forTeams(ctx, names, isChange)
+}
+
+func (s *Server) forTeams(ctx context.Context, names []string, isChange bool) (*Server, error) {
 	for _, name := range names {
 		if team := s.snapshot().TeamByName(name); isChange && team != nil {
 			if err := s.teamRates.Wait(ctx, team.GetSpec()); err != nil {
@@ -59,7 +63,7 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 			return s.cfg.OpenNode(ctx, node, kind, request)
 		}
 	}
-	scoped := newServer(cfg)
+	scoped := newServer(cfg, s.engine)
 	scoped.ensureServiceCA = s.ensureServiceCA
 	return scoped, nil
 }

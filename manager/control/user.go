@@ -242,6 +242,9 @@ func (s *Server) ReissueUser(ctx context.Context, msg *controlv1.ReissueUserRequ
 			return err
 		})
 	})
+	if err == nil {
+		err = s.revokeDeployments(ctx, a.Object)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -361,5 +364,8 @@ func checkRenewal(tx *store.Tx, u *modelv1.User, who ca.UserIdentity) error {
 func (s *Server) RemoveUser(ctx context.Context, msg *controlv1.RemoveUserRequest) (*controlv1.RemoveUserResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(user(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error { return tx.Delete(store.KindUser, x.Bytes()) })
+	if err == nil {
+		err = s.revokeDeployments(ctx, a.Object) // the state cannot tell the removal of a login from its end
+	}
 	return &controlv1.RemoveUserResponse{Id: a.Object.Bytes()}, err
 }

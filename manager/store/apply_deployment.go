@@ -14,7 +14,6 @@ import (
 const (
 	deploymentRunning         = modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING
 	deploymentAwaitsPromotion = modelv1.DeploymentState_DEPLOYMENT_STATE_AWAITS_PROMOTION
-	deploymentSucceeded       = modelv1.DeploymentState_DEPLOYMENT_STATE_SUCCEEDED
 	deploymentCancelled       = modelv1.DeploymentState_DEPLOYMENT_STATE_CANCELLED
 )
 
@@ -68,7 +67,7 @@ func (s *state) advanceDeployment(p *modelv1.DeploymentProgress) *Conflict {
 //
 // A state other than RUNNING ends the deployment: the result has the time of the end, and has no credentials for registries and
 // no passwords of volumes. The error is a *Conflict if d is nil, does not have a step of p, or has ended. The only change after
-// the end is from AWAITS_PROMOTION to SUCCEEDED.
+// the end is from AWAITS_PROMOTION to a last state.
 func Advanced(d *modelv1.Deployment, p *modelv1.DeploymentProgress, now int64) (*modelv1.Deployment, error) {
 	next, bad := advanced(d, p, now)
 	if bad != nil {
@@ -83,8 +82,8 @@ func advanced(old *modelv1.Deployment, p *modelv1.DeploymentProgress, now int64)
 	}
 	d := shallowCopy(old)
 	if old.GetState() != deploymentRunning {
-		isPromotion := old.GetState() == deploymentAwaitsPromotion && p.GetState() == deploymentSucceeded
-		if !isPromotion || len(p.GetSteps()) > 0 {
+		isLastState := p.GetState() != 0 && p.GetState() != deploymentRunning && p.GetState() != deploymentAwaitsPromotion
+		if old.GetState() != deploymentAwaitsPromotion || !isLastState || len(p.GetSteps()) > 0 {
 			return nil, conflictf(KindDeployment, old.GetId(), "has ended")
 		}
 		d.State, d.Reason = p.GetState(), p.GetReason()
@@ -159,8 +158,9 @@ func (s *state) removeDeployment(x id.ID) {
 func (s *state) restoreDeployments() {
 	const reason = "the swarm was restored or recovered while the deployment was running"
 	for _, d := range slices.Collect((&Snapshot{state: s}).OpenDeployments()) {
-		// A conflict means that the deployment awaits a promotion. It has ended, and its canaries are in the state too.
-		_ = s.advanceDeployment(&modelv1.DeploymentProgress{Deployment: d.GetId(), State: deploymentCancelled, Reason: reason})
+		if d.GetState() == deploymentRunning { // the canaries of the others are in the state too
+			_ = s.advanceDeployment(&modelv1.DeploymentProgress{Deployment: d.GetId(), State: deploymentCancelled, Reason: reason}) // it exists and is running
+		}
 	}
 }
 

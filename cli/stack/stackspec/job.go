@@ -12,21 +12,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// ScheduleLabel marks a job whose schedule comes from a stack file, so that a later file without the schedule removes it.
-const ScheduleLabel = "skep.stack.schedule"
-
-// RunLabel marks a job with run-on-deploy. Its value is the number of the first run with the deployed settings.
-const RunLabel = "skep.stack.run"
-
-// FirstRun returns the number in the RunLabel of a job, or 0 if the job does not have a valid one.
-func FirstRun(job *modelv1.ServiceSpec) uint64 {
-	n, err := strconv.ParseUint(job.GetLabels()[RunLabel], 10, 64)
-	if err != nil {
-		return 0
-	}
-	return n
-}
-
 // scheduleKey is the key of x-skep with the cron expression. The keys of its options begin with it.
 const scheduleKey = "schedule"
 
@@ -75,12 +60,9 @@ func (t *translator) setSchedule(out *Service, texts map[string]string) {
 			t.fault(at.With("schedule-keep"), "%q: want a number of runs, at most %d", text, servicemode.MaxKeptRuns)
 		}
 	}
-	spec.Schedule, spec.Labels[ScheduleLabel] = s, "true"
+	spec.Schedule = s
 	if text, has := texts["run-on-deploy"]; has {
 		out.RunOnDeploy = choose(t, at.With("run-on-deploy"), text, map[string]bool{"true": true, "false": false})
-	}
-	if out.RunOnDeploy {
-		spec.Labels[RunLabel] = "1"
 	}
 }
 

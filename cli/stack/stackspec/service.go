@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -29,7 +30,7 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 		Template: &modelv1.TaskTemplate{Container: t.container(at, s), Limits: t.limits(at, s, d), Reservations: t.reservations(at, s, d), Placement: t.placement(d.Placement)},
 		Networks: t.serviceNetworks(at, key, s),
 	}
-	out.Spec.Labels[ImageLabel] = s.Image
+	out.Spec.Labels[clusterspec.StackImageLabel] = s.Image
 	out.Spec.Update = t.update(at.With("deploy", "update_config"), d.UpdateConfig)
 	out.Spec.Rollback = t.update(at.With("deploy", "rollback_config"), d.RollbackConfig)
 	if out.Spec.GetRollback().GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_ROLLBACK { // as in Docker; files often have one policy for both

@@ -16,16 +16,9 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
-
-// The labels of Docker's stacks.
-const (
-	// NamespaceLabel is the label with the name of the stack. All its objects have it.
-	NamespaceLabel = "com.docker.stack.namespace"
-	// ImageLabel is the label of a service with its image as the stack file names it.
-	ImageLabel = "com.docker.stack.image"
 )
 
 // defaultNetwork is the network of services without networks. It needs no declaration.
@@ -199,6 +192,6 @@ func (t *translator) name(typed, key string, external bool) string {
 func (t *translator) labels(labels map[string]string) map[string]string {
 	out := make(map[string]string, len(labels)+1)
 	maps.Copy(out, labels)
-	out[NamespaceLabel] = t.Stack
+	out[clusterspec.StackLabel] = t.Stack
 	return out
 }

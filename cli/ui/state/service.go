@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/natural"
 	"github.com/skep-project/skep/internal/rollout"
@@ -166,7 +166,7 @@ func (s *Swarm) addServices(f *facts) {
 		if view.GetService().GetRemoving() && uses[svc.Name] > 1 { // the name is free before the last task has ended
 			svc.Name = svc.ID()
 		}
-		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; shell.IsPlain(stack) {
+		if stack := spec.GetLabels()[clusterspec.StackLabel]; shell.IsPlain(stack) {
 			svc.Stack = stack
 		}
 		svc.Status = servicestatus.FromViews(view, tasks[id], s.nodeRecord, s.AsOf)

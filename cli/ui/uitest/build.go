@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -56,7 +56,7 @@ func (s *Swarm) AddService(name, version string, replicas uint64, networks ...st
 		Update: &modelv1.UpdateConfig{Parallelism: 2}, Rollback: &modelv1.UpdateConfig{Parallelism: 2},
 	}
 	if stack, _, found := strings.Cut(name, "_"); found {
-		spec.Labels = map[string]string{stackspec.NamespaceLabel: stack}
+		spec.Labels = map[string]string{clusterspec.StackLabel: stack}
 	}
 	v := &controlv1.ServiceView{
 		Service:  &modelv1.Service{Id: ID(name), Meta: &modelv1.Meta{Version: 42, UpdatedAt: Ago(time.Duration(2+ID(name)[1]%40) * day)}, Spec: spec, Target: 1},

@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -56,7 +56,7 @@ func usersIn(stack *state.Stack, services []string) []string {
 func volumes(stack *state.Stack, d Details) (items []item) {
 	for _, v := range d.Volumes {
 		users, volume := usersIn(stack, v.GetServices()), v.GetVolume()
-		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[stackspec.NamespaceLabel] != stack.Name {
+		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[clusterspec.StackLabel] != stack.Name {
 			continue
 		}
 		place := " on " + v.GetNodeName()
@@ -83,7 +83,7 @@ func filesOf(s *state.Swarm, stack *state.Stack, d Details) (items []item) {
 			}
 		}
 		users := usersIn(stack, services)
-		if len(users) == 0 && f.GetSpec().GetLabels()[stackspec.NamespaceLabel] != stack.Name {
+		if len(users) == 0 && f.GetSpec().GetLabels()[clusterspec.StackLabel] != stack.Name {
 			continue
 		}
 		it := item{

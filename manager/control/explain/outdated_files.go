@@ -5,15 +5,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/control/lookup"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// stackLabel has the name of the stack to which an object belongs.
-const stackLabel = "com.docker.stack.namespace"
 
 // outdatedFiles adds the secrets and configs of which a service uses an older version.
 func (e *explainer) outdatedFiles(svc *modelv1.Service) {
@@ -24,8 +22,8 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 	for _, f := range lookup.OutdatedFiles(e.snap, e.snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()) {
 		text := fmt.Sprintf("%s: it uses an older version of %s", name, f.Object)
 		stored := fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt()))
-		stack := f.Current.GetSpec().GetLabels()[stackLabel]
-		inSameStack := stack != "" && stack == svc.GetSpec().GetLabels()[stackLabel]
+		stack := f.Current.GetSpec().GetLabels()[clusterspec.StackLabel]
+		inSameStack := stack != "" && stack == svc.GetSpec().GetLabels()[clusterspec.StackLabel]
 		if f.Current.GetDeployed() && inSameStack && shell.IsVisible(stack) {
 			e.add(rankDegraded, text, "ctl stack deploy -c FILE "+shell.Quote(stack), stored,
 				"the last deployment has not reached the service, or was rolled back; if the data of that deployment is wrong, correct the file first")

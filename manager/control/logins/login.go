@@ -277,5 +277,7 @@ func (s *Server) EndLogins(ctx context.Context, msg *controlv1.EndLoginsRequest)
 			return nil, err
 		}
 	}
-	return resp, nil
+	return resp, s.cfg.Revoke(ctx, func(by *modelv1.Deployer) bool {
+		return by.GetLogin() != nil && login.BelongsTo(by.GetLogin(), subject)
+	})
 }

@@ -35,6 +35,8 @@ type Config struct {
 	RecordCertificate func(ctx context.Context, tx *store.Tx, u *modelv1.User, key ca.PublicKey) error
 	// SignCertificate signs the recorded certificate of a user.
 	SignCertificate func(ctx context.Context, user id.ID, key ca.PublicKey, csr []byte) (*controlv1.IssuedUser, error)
+	// Revoke cancels the running deployments of the users that match.
+	Revoke func(ctx context.Context, matches func(*modelv1.Deployer) bool) error
 	// Dial opens the connections to issuers. Nil means a net.Dialer.
 	Dial oidc.Dial
 }

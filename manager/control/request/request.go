@@ -88,11 +88,25 @@ func Change(ctx context.Context, db *store.DB, msg Message, prepare func(*store.
 	if !x.IsZero() {
 		req.Objects = [][]byte{x.Bytes()}
 	}
-	a, err := update(ctx, db, req, func(tx *store.Tx) error { return fn(tx, x) })
+	a, err := update(ctx, db, req, func(tx *store.Tx) error {
+		guard, isGuarded := ctx.Value(guardKey{}).(func(*store.Tx, id.ID) error)
+		if err := fn(tx, x); err != nil || !isGuarded {
+			return err
+		}
+		return guard(tx, x)
+	})
 	if !a.Repeated {
 		a.Object = x
 	}
 	return a, err
+}
+
+type guardKey struct{}
+
+// WithGuard returns a context with which the transaction of [Change] ends with guard, which gets the object of the request. So the
+// leader can record that it has made a change, or refuse the change, in the same entry.
+func WithGuard(ctx context.Context, guard func(*store.Tx, id.ID) error) context.Context {
+	return context.WithValue(ctx, guardKey{}, guard)
 }
 
 // IsAnswered reports whether an earlier attempt of msg has made its change. It returns an error for a request without a

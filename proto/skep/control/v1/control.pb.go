@@ -9586,6 +9586,123 @@ func (x *AuditSeal) GetManager() []byte {
 	return nil
 }
 
+type AwaitDeploymentRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the deployment.
+	Deployment []byte `protobuf:"bytes,1,opt,name=deployment,proto3" json:"deployment,omitempty"`
+	// The field progress of the previous answer. 0: answer at once.
+	Seen          uint64 `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitDeploymentRequest) Reset() {
+	*x = AwaitDeploymentRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitDeploymentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitDeploymentRequest) ProtoMessage() {}
+
+func (x *AwaitDeploymentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitDeploymentRequest.ProtoReflect.Descriptor instead.
+func (*AwaitDeploymentRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
+}
+
+func (x *AwaitDeploymentRequest) GetDeployment() []byte {
+	if x != nil {
+		return x.Deployment
+	}
+	return nil
+}
+
+func (x *AwaitDeploymentRequest) GetSeen() uint64 {
+	if x != nil {
+		return x.Seen
+	}
+	return 0
+}
+
+type AwaitDeploymentResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Without the changes of its steps.
+	Deployment *DeploymentView `protobuf:"bytes,1,opt,name=deployment,proto3" json:"deployment,omitempty"`
+	// Another value means that something may have changed.
+	Progress uint64 `protobuf:"varint,2,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The status of the first 20 services for which the deployment waits.
+	Services      []*WatchServiceStatusResponse `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitDeploymentResponse) Reset() {
+	*x = AwaitDeploymentResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitDeploymentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitDeploymentResponse) ProtoMessage() {}
+
+func (x *AwaitDeploymentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitDeploymentResponse.ProtoReflect.Descriptor instead.
+func (*AwaitDeploymentResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
+}
+
+func (x *AwaitDeploymentResponse) GetDeployment() *DeploymentView {
+	if x != nil {
+		return x.Deployment
+	}
+	return nil
+}
+
+func (x *AwaitDeploymentResponse) GetProgress() uint64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *AwaitDeploymentResponse) GetServices() []*WatchServiceStatusResponse {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
 type TryChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 10,000, in the order in which the client would make them.
@@ -9596,7 +9713,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9608,7 +9725,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[150]
+	mi := &file_skep_control_v1_control_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9621,7 +9738,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9649,7 +9766,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9661,7 +9778,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[151]
+	mi := &file_skep_control_v1_control_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9674,7 +9791,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{151}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9791,7 +9908,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[152]
+	mi := &file_skep_control_v1_control_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9920,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[152]
+	mi := &file_skep_control_v1_control_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9933,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{152}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9850,7 +9967,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[153]
+	mi := &file_skep_control_v1_control_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9862,7 +9979,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[153]
+	mi := &file_skep_control_v1_control_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9875,7 +9992,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{153}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9904,7 +10021,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[154]
+	mi := &file_skep_control_v1_control_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9916,7 +10033,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[154]
+	mi := &file_skep_control_v1_control_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9929,7 +10046,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{154}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9971,7 +10088,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a$skep/control/v1/service_status.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a skep/control/v1/deployment.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a$skep/control/v1/service_status.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -10683,7 +10800,18 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\fR\x04root\x12\x1c\n" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
-	"\amanager\x18\x14 \x01(\fR\amanager\"K\n" +
+	"\amanager\x18\x14 \x01(\fR\amanager\"L\n" +
+	"\x16AwaitDeploymentRequest\x12\x1e\n" +
+	"\n" +
+	"deployment\x18\x01 \x01(\fR\n" +
+	"deployment\x12\x12\n" +
+	"\x04seen\x18\x02 \x01(\x04R\x04seen\"\xbf\x01\n" +
+	"\x17AwaitDeploymentResponse\x12?\n" +
+	"\n" +
+	"deployment\x18\x01 \x01(\v2\x1f.skep.control.v1.DeploymentViewR\n" +
+	"deployment\x12\x1a\n" +
+	"\bprogress\x18\x02 \x01(\x04R\bprogress\x12G\n" +
+	"\bservices\x18\x03 \x03(\v2+.skep.control.v1.WatchServiceStatusResponseR\bservices\"K\n" +
 	"\x11TryChangesRequest\x126\n" +
 	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\xd9\x03\n" +
 	"\vTrialChange\x12N\n" +
@@ -10712,7 +10840,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xe1r\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xa1z\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -10760,7 +10888,21 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x18\x01(\x022'see what a change of a service would doH\x01\x12\x82\x01\n" +
 	"\n" +
 	"TryChanges\x12\".skep.control.v1.TryChangesRequest\x1a#.skep.control.v1.TryChangesResponse\"+\xa2\xbb\x18'\n" +
-	"\x01\x05\x10\x01\x18\x01(\x012\x1atry the changes of a stackH\x01\x12\x7f\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x1atry the changes of a stackH\x01\x12w\n" +
+	"\vDeployStack\x12#.skep.control.v1.DeployStackRequest\x1a$.skep.control.v1.DeployStackResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x10\x01(\x022\x0edeploy a stackH\x01\x12\x83\x01\n" +
+	"\tDiffStack\x12!.skep.control.v1.DiffStackRequest\x1a\".skep.control.v1.DiffStackResponse\"/\xa2\xbb\x18+\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x1ecompare a stack with its filesH\x01\x12\x80\x01\n" +
+	"\rRollBackStack\x12%.skep.control.v1.RollBackStackRequest\x1a&.skep.control.v1.RollBackStackResponse\" \xa2\xbb\x18\x1c\n" +
+	"\x01\x05\x10\x01(\x022\x11roll back a stackH\x01\x12\x8b\x01\n" +
+	"\x0fAwaitDeployment\x12'.skep.control.v1.AwaitDeploymentRequest\x1a(.skep.control.v1.AwaitDeploymentResponse\"%\xa2\xbb\x18!\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x12watch a deploymentH\x01P\x01\x12\x8b\x01\n" +
+	"\x10CancelDeployment\x12(.skep.control.v1.CancelDeploymentRequest\x1a).skep.control.v1.CancelDeploymentResponse\"\"\xa2\xbb\x18\x1e\n" +
+	"\x01\x05\x10\x01(\x022\x13cancel a deploymentH\x01\x12\x89\x01\n" +
+	"\x0fListDeployments\x12'.skep.control.v1.ListDeploymentsRequest\x1a(.skep.control.v1.ListDeploymentsResponse\"#\xa2\xbb\x18\x1f\n" +
+	"\x01\x05\x18\x01(\x012\x14list the deploymentsH\x01\x12\x93\x01\n" +
+	"\x0fGetStackHistory\x12'.skep.control.v1.GetStackHistoryRequest\x1a(.skep.control.v1.GetStackHistoryResponse\"-\xa2\xbb\x18)\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x1asee the history of a stackH\x01P\x01\x12\x7f\n" +
 	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
 	"\x01\x05\x10\x01(\x022\x10remove a serviceH\x01\x12\x83\x01\n" +
 	"\x0fBalanceServices\x12'.skep.control.v1.BalanceServicesRequest\x1a(.skep.control.v1.BalanceServicesResponse\"\x1d\xa2\xbb\x18\x19\n" +
@@ -10982,7 +11124,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 159)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -11136,266 +11278,281 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*ReadAuditResponse)(nil),               // 149: skep.control.v1.ReadAuditResponse
 	(*AuditHead)(nil),                       // 150: skep.control.v1.AuditHead
 	(*AuditSeal)(nil),                       // 151: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 152: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 153: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 154: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 155: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 156: skep.control.v1.TrialRefusal
-	nil,                                     // 157: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 158: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 159: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 160: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 161: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 162: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 163: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 164: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 165: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 166: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 167: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 168: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 169: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 170: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 171: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 172: skep.model.v1.Node
-	(v1.Membership)(0),                      // 173: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 174: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 175: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 176: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 177: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 178: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 179: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 180: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 181: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 182: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 183: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 184: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 185: skep.model.v1.ServiceNames
-	(*ServiceStatus)(nil),                   // 186: skep.control.v1.ServiceStatus
-	(*v1.NetworkSpec)(nil),                  // 187: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 188: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 189: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 190: skep.model.v1.File
-	(*FileUser)(nil),                        // 191: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 192: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 193: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 194: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 195: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 196: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 197: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 198: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 199: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 200: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 201: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 202: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 203: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 204: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 205: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 206: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 207: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 208: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 209: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 210: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 211: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 212: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 213: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 214: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 215: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 216: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 217: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 218: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 219: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 220: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 221: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 222: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 223: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 224: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 225: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 226: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 227: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 228: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 229: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 230: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 231: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 232: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 233: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 234: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 235: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 236: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 237: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 238: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 239: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 240: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 241: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 242: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 243: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 244: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 245: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 246: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 247: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 248: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 249: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 250: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 251: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 252: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 253: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 254: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 255: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 256: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 257: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 258: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 259: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 260: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 261: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 262: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 263: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 264: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 265: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 266: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 267: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 268: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 269: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 270: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 271: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 272: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 273: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 274: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 275: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 276: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 277: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 278: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 279: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 280: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 281: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 282: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 283: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 284: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 285: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 286: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 287: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 288: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 289: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 290: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 291: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 292: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 293: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 294: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 295: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 296: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 297: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 298: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 299: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 300: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 301: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 302: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 303: skep.control.v1.RemoveLoginRuleResponse
+	(*AwaitDeploymentRequest)(nil),          // 152: skep.control.v1.AwaitDeploymentRequest
+	(*AwaitDeploymentResponse)(nil),         // 153: skep.control.v1.AwaitDeploymentResponse
+	(*TryChangesRequest)(nil),               // 154: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 155: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 156: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 157: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 158: skep.control.v1.TrialRefusal
+	nil,                                     // 159: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 160: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 161: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 162: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 163: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 164: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 165: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 166: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 167: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 168: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 169: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 170: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 171: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 172: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 173: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 174: skep.model.v1.Node
+	(v1.Membership)(0),                      // 175: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 176: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 177: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 178: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 179: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 180: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 181: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 182: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 183: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 184: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 185: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 186: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 187: skep.model.v1.ServiceNames
+	(*ServiceStatus)(nil),                   // 188: skep.control.v1.ServiceStatus
+	(*v1.NetworkSpec)(nil),                  // 189: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 190: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 191: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 192: skep.model.v1.File
+	(*FileUser)(nil),                        // 193: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 194: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 195: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 196: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 197: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 198: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 199: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 200: skep.model.v1.JoinToken
+	(*DeploymentView)(nil),                  // 201: skep.control.v1.DeploymentView
+	(*TrialVersion)(nil),                    // 202: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 203: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 204: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 205: skep.control.v1.RunServiceRequest
+	(*DeployStackRequest)(nil),              // 206: skep.control.v1.DeployStackRequest
+	(*DiffStackRequest)(nil),                // 207: skep.control.v1.DiffStackRequest
+	(*RollBackStackRequest)(nil),            // 208: skep.control.v1.RollBackStackRequest
+	(*CancelDeploymentRequest)(nil),         // 209: skep.control.v1.CancelDeploymentRequest
+	(*ListDeploymentsRequest)(nil),          // 210: skep.control.v1.ListDeploymentsRequest
+	(*GetStackHistoryRequest)(nil),          // 211: skep.control.v1.GetStackHistoryRequest
+	(*BalanceServicesRequest)(nil),          // 212: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 213: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 214: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 215: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 216: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 217: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 218: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 219: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 220: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 221: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 222: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 223: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 224: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 225: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 226: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 227: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 228: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 229: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 230: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 231: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 232: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 233: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 234: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 235: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 236: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 237: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 238: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 239: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 240: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 241: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 242: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 243: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 244: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 245: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 246: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 247: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 248: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 249: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 250: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 251: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 252: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 253: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 254: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 255: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 256: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 257: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 258: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 259: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 260: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 261: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 262: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 263: skep.control.v1.RunServiceResponse
+	(*DeployStackResponse)(nil),             // 264: skep.control.v1.DeployStackResponse
+	(*DiffStackResponse)(nil),               // 265: skep.control.v1.DiffStackResponse
+	(*RollBackStackResponse)(nil),           // 266: skep.control.v1.RollBackStackResponse
+	(*CancelDeploymentResponse)(nil),        // 267: skep.control.v1.CancelDeploymentResponse
+	(*ListDeploymentsResponse)(nil),         // 268: skep.control.v1.ListDeploymentsResponse
+	(*GetStackHistoryResponse)(nil),         // 269: skep.control.v1.GetStackHistoryResponse
+	(*BalanceServicesResponse)(nil),         // 270: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 271: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 272: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 273: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 274: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 275: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 276: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 277: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 278: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 279: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 280: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 281: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 282: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 283: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 284: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 285: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 286: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 287: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 288: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 289: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 290: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 291: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 292: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 293: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 294: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 295: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 296: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 297: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 298: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 299: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 300: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 301: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 302: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 303: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 304: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 305: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 306: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 307: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 308: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 309: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 310: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 311: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 312: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 313: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 314: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 315: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 316: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 317: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 318: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	161, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	162, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	163, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	164, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	163, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	164, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	165, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	166, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	165, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	164, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	166, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	164, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	167, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	167, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	166, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	168, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	166, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	169, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	164, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	166, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	168, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	170, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	169, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	167, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	170, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	168, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	171, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	171, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	172, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	171, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	169, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	172, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	170, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	173, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	173, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	174, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	171, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	173, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	174, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	173, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	175, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	176, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	175, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	177, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	176, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	178, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	177, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	157, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	171, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	178, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	158, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	179, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	159, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	173, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	180, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	160, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	178, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	180, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	65,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	179, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	180, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	181, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	182, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	181, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	182, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	183, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	184, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
 	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
 	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
-	180, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
-	181, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
-	183, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	181, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	181, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	182, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	183, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	185, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	183, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	183, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	60,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	184, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	185, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	186, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	187, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
 	59,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
 	58,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
-	186, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
+	188, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
 	57,  // 70: skep.control.v1.ServiceView.rollback:type_name -> skep.control.v1.RollbackView
-	181, // 71: skep.control.v1.RollbackView.template:type_name -> skep.model.v1.TaskTemplate
+	183, // 71: skep.control.v1.RollbackView.template:type_name -> skep.model.v1.TaskTemplate
 	30,  // 72: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 73: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
 	56,  // 74: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
 	56,  // 75: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	180, // 76: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	181, // 77: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	182, // 78: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	182, // 76: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	183, // 77: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	184, // 78: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	54,  // 79: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
 	52,  // 80: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	187, // 81: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	189, // 81: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
 	30,  // 82: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 83: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	188, // 84: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	188, // 85: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	189, // 86: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	190, // 84: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	190, // 85: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	191, // 86: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
 	30,  // 87: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 88: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	190, // 89: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	191, // 90: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	190, // 91: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	191, // 92: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	189, // 93: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	189, // 94: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	192, // 89: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	193, // 90: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	192, // 91: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	193, // 92: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	191, // 93: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	191, // 94: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
 	30,  // 95: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 96: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	190, // 97: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	191, // 98: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	190, // 99: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	191, // 100: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	189, // 101: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	182, // 102: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	192, // 103: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	193, // 104: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	181, // 105: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	192, // 97: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	193, // 98: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	192, // 99: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	193, // 100: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	191, // 101: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	184, // 102: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	194, // 103: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	195, // 104: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	183, // 105: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
 	30,  // 106: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 107: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
 	99,  // 108: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
@@ -11405,276 +11562,292 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	99,  // 112: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
 	107, // 113: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
 	109, // 114: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	159, // 115: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	194, // 116: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	195, // 117: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	161, // 115: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	196, // 116: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	197, // 117: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
 	110, // 118: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	196, // 119: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	197, // 120: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	198, // 119: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	199, // 120: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
 	110, // 121: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	29,  // 122: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	194, // 123: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	194, // 124: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	196, // 123: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	196, // 124: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
 	110, // 125: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	110, // 126: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	110, // 127: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	195, // 128: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	171, // 129: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	160, // 130: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	198, // 131: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	197, // 128: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	173, // 129: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	162, // 130: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	200, // 131: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	29,  // 132: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	198, // 133: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	198, // 134: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	200, // 133: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	200, // 134: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	142, // 135: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
 	0,   // 136: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
 	148, // 137: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
 	150, // 138: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
 	151, // 139: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	153, // 140: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	69,  // 141: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	154, // 142: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 143: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	65,  // 144: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	67,  // 145: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	199, // 146: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	200, // 147: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	189, // 148: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	156, // 149: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 150: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 151: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 152: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 153: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 154: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 155: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 156: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 157: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 158: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 159: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 160: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 161: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 162: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	61,  // 163: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	63,  // 164: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	65,  // 165: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	201, // 166: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	202, // 167: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 168: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	152, // 169: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	67,  // 170: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	203, // 171: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	204, // 172: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	69,  // 173: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	71,  // 174: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	73,  // 175: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	75,  // 176: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	77,  // 177: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	79,  // 178: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	81,  // 179: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	83,  // 180: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	205, // 181: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	206, // 182: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	85,  // 183: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	207, // 184: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 185: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	208, // 186: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	209, // 187: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	210, // 188: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	211, // 189: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	212, // 190: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	213, // 191: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	214, // 192: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 193: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	215, // 194: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	216, // 195: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	217, // 196: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	218, // 197: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	87,  // 198: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	89,  // 199: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	91,  // 200: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	93,  // 201: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	219, // 202: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	95,  // 203: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	220, // 204: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	221, // 205: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	97,  // 206: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	222, // 207: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	223, // 208: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	224, // 209: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	225, // 210: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	226, // 211: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	100, // 212: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	227, // 213: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	228, // 214: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	229, // 215: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	230, // 216: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	231, // 217: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	232, // 218: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	233, // 219: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	234, // 220: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	102, // 221: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	103, // 222: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
-	235, // 223: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	112, // 224: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	114, // 225: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	116, // 226: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	118, // 227: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	120, // 228: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	122, // 229: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	124, // 230: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	126, // 231: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	128, // 232: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	130, // 233: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	132, // 234: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	134, // 235: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	136, // 236: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	138, // 237: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	106, // 238: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	140, // 239: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	143, // 240: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	145, // 241: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	147, // 242: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 243: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 244: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 245: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 246: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 247: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	236, // 248: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	237, // 249: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	238, // 250: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	239, // 251: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	240, // 252: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	241, // 253: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	242, // 254: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	243, // 255: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	244, // 256: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	245, // 257: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	246, // 258: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	247, // 259: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	248, // 260: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	249, // 261: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	250, // 262: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	251, // 263: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	252, // 264: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 265: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 266: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 267: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 268: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 269: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 270: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 271: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 272: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 273: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 274: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 275: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 276: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 277: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	62,  // 278: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	64,  // 279: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	66,  // 280: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	253, // 281: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	254, // 282: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 283: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	155, // 284: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	68,  // 285: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	255, // 286: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	256, // 287: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	70,  // 288: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	72,  // 289: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	74,  // 290: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	76,  // 291: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	78,  // 292: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	80,  // 293: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	82,  // 294: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	84,  // 295: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	257, // 296: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	258, // 297: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	86,  // 298: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	259, // 299: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 300: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	260, // 301: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	261, // 302: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	262, // 303: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	263, // 304: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	264, // 305: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	265, // 306: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	266, // 307: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 308: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	267, // 309: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	268, // 310: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	269, // 311: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	270, // 312: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	88,  // 313: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	90,  // 314: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	92,  // 315: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	94,  // 316: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	271, // 317: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	96,  // 318: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	272, // 319: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	273, // 320: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	98,  // 321: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	274, // 322: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	275, // 323: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	276, // 324: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	277, // 325: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	278, // 326: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	101, // 327: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	279, // 328: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	280, // 329: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	281, // 330: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	282, // 331: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	283, // 332: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	284, // 333: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	285, // 334: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	286, // 335: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	105, // 336: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	104, // 337: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
-	287, // 338: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	113, // 339: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	115, // 340: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	117, // 341: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	119, // 342: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	121, // 343: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	123, // 344: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	125, // 345: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	127, // 346: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	129, // 347: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	131, // 348: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	133, // 349: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	135, // 350: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	137, // 351: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	139, // 352: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	108, // 353: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	141, // 354: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	144, // 355: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	146, // 356: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	149, // 357: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 358: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 359: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 360: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 361: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 362: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	288, // 363: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	289, // 364: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	290, // 365: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	291, // 366: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	292, // 367: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	293, // 368: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	294, // 369: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	111, // 370: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	295, // 371: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	296, // 372: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	297, // 373: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	298, // 374: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	299, // 375: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	300, // 376: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	301, // 377: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	302, // 378: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	303, // 379: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	265, // [265:380] is the sub-list for method output_type
-	150, // [150:265] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	201, // 140: skep.control.v1.AwaitDeploymentResponse.deployment:type_name -> skep.control.v1.DeploymentView
+	104, // 141: skep.control.v1.AwaitDeploymentResponse.services:type_name -> skep.control.v1.WatchServiceStatusResponse
+	155, // 142: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	69,  // 143: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	156, // 144: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 145: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	65,  // 146: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	67,  // 147: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	202, // 148: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	203, // 149: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	191, // 150: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	158, // 151: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 152: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 153: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 154: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 155: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 156: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 157: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 158: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 159: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 160: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 161: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 162: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 163: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 164: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	61,  // 165: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	63,  // 166: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	65,  // 167: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	204, // 168: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	205, // 169: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 170: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	154, // 171: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	206, // 172: skep.control.v1.Control.DeployStack:input_type -> skep.control.v1.DeployStackRequest
+	207, // 173: skep.control.v1.Control.DiffStack:input_type -> skep.control.v1.DiffStackRequest
+	208, // 174: skep.control.v1.Control.RollBackStack:input_type -> skep.control.v1.RollBackStackRequest
+	152, // 175: skep.control.v1.Control.AwaitDeployment:input_type -> skep.control.v1.AwaitDeploymentRequest
+	209, // 176: skep.control.v1.Control.CancelDeployment:input_type -> skep.control.v1.CancelDeploymentRequest
+	210, // 177: skep.control.v1.Control.ListDeployments:input_type -> skep.control.v1.ListDeploymentsRequest
+	211, // 178: skep.control.v1.Control.GetStackHistory:input_type -> skep.control.v1.GetStackHistoryRequest
+	67,  // 179: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	212, // 180: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	213, // 181: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	69,  // 182: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	71,  // 183: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	73,  // 184: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	75,  // 185: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	77,  // 186: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	79,  // 187: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	81,  // 188: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	83,  // 189: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	214, // 190: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	215, // 191: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	85,  // 192: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	216, // 193: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 194: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	217, // 195: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	218, // 196: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	219, // 197: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	220, // 198: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	221, // 199: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	222, // 200: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	223, // 201: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 202: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	224, // 203: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	225, // 204: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	226, // 205: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	227, // 206: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	87,  // 207: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	89,  // 208: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	91,  // 209: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	93,  // 210: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	228, // 211: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	95,  // 212: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	229, // 213: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	230, // 214: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	97,  // 215: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	231, // 216: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	232, // 217: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	233, // 218: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	234, // 219: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	235, // 220: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	100, // 221: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	236, // 222: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	237, // 223: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	238, // 224: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	239, // 225: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	240, // 226: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	241, // 227: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	242, // 228: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	243, // 229: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	102, // 230: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	103, // 231: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
+	244, // 232: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	112, // 233: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	114, // 234: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	116, // 235: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	118, // 236: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	120, // 237: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	122, // 238: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	124, // 239: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	126, // 240: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	128, // 241: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	130, // 242: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	132, // 243: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	134, // 244: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	136, // 245: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	138, // 246: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	106, // 247: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	140, // 248: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	143, // 249: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	145, // 250: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	147, // 251: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 252: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 253: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 254: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 255: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 256: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	245, // 257: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	246, // 258: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	247, // 259: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	248, // 260: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	249, // 261: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	250, // 262: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	251, // 263: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	252, // 264: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	253, // 265: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	254, // 266: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	255, // 267: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	256, // 268: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	257, // 269: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	258, // 270: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	259, // 271: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	260, // 272: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	261, // 273: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 274: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 275: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 276: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 277: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 278: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 279: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 280: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 281: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 282: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 283: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 284: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 285: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 286: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	62,  // 287: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	64,  // 288: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	66,  // 289: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	262, // 290: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	263, // 291: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 292: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	157, // 293: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	264, // 294: skep.control.v1.Control.DeployStack:output_type -> skep.control.v1.DeployStackResponse
+	265, // 295: skep.control.v1.Control.DiffStack:output_type -> skep.control.v1.DiffStackResponse
+	266, // 296: skep.control.v1.Control.RollBackStack:output_type -> skep.control.v1.RollBackStackResponse
+	153, // 297: skep.control.v1.Control.AwaitDeployment:output_type -> skep.control.v1.AwaitDeploymentResponse
+	267, // 298: skep.control.v1.Control.CancelDeployment:output_type -> skep.control.v1.CancelDeploymentResponse
+	268, // 299: skep.control.v1.Control.ListDeployments:output_type -> skep.control.v1.ListDeploymentsResponse
+	269, // 300: skep.control.v1.Control.GetStackHistory:output_type -> skep.control.v1.GetStackHistoryResponse
+	68,  // 301: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	270, // 302: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	271, // 303: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	70,  // 304: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	72,  // 305: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	74,  // 306: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	76,  // 307: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	78,  // 308: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	80,  // 309: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	82,  // 310: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	84,  // 311: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	272, // 312: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	273, // 313: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	86,  // 314: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	274, // 315: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 316: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	275, // 317: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	276, // 318: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	277, // 319: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	278, // 320: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	279, // 321: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	280, // 322: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	281, // 323: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 324: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	282, // 325: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	283, // 326: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	284, // 327: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	285, // 328: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	88,  // 329: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	90,  // 330: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	92,  // 331: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	94,  // 332: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	286, // 333: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	96,  // 334: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	287, // 335: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	288, // 336: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	98,  // 337: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	289, // 338: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	290, // 339: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	291, // 340: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	292, // 341: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	293, // 342: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	101, // 343: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	294, // 344: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	295, // 345: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	296, // 346: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	297, // 347: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	298, // 348: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	299, // 349: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	300, // 350: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	301, // 351: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	105, // 352: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	104, // 353: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
+	302, // 354: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	113, // 355: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	115, // 356: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	117, // 357: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	119, // 358: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	121, // 359: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	123, // 360: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	125, // 361: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	127, // 362: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	129, // 363: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	131, // 364: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	133, // 365: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	135, // 366: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	137, // 367: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	139, // 368: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	108, // 369: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	141, // 370: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	144, // 371: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	146, // 372: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	149, // 373: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 374: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 375: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 376: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 377: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 378: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	303, // 379: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	304, // 380: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	305, // 381: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	306, // 382: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	307, // 383: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	308, // 384: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	309, // 385: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	111, // 386: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	310, // 387: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	311, // 388: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	312, // 389: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	313, // 390: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	314, // 391: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	315, // 392: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	316, // 393: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	317, // 394: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	318, // 395: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	274, // [274:396] is the sub-list for method output_type
+	152, // [152:274] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11686,6 +11859,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_canary_proto_init()
 	file_skep_control_v1_cluster_volume_proto_init()
 	file_skep_control_v1_copy_proto_init()
+	file_skep_control_v1_deployment_proto_init()
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
 	file_skep_control_v1_file_version_proto_init()
@@ -11707,7 +11881,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[104].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[151].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[153].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11721,7 +11895,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   159,
+			NumMessages:   161,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

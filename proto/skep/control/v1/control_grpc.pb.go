@@ -47,6 +47,13 @@ const (
 	Control_RunService_FullMethodName              = "/skep.control.v1.Control/RunService"
 	Control_PreviewService_FullMethodName          = "/skep.control.v1.Control/PreviewService"
 	Control_TryChanges_FullMethodName              = "/skep.control.v1.Control/TryChanges"
+	Control_DeployStack_FullMethodName             = "/skep.control.v1.Control/DeployStack"
+	Control_DiffStack_FullMethodName               = "/skep.control.v1.Control/DiffStack"
+	Control_RollBackStack_FullMethodName           = "/skep.control.v1.Control/RollBackStack"
+	Control_AwaitDeployment_FullMethodName         = "/skep.control.v1.Control/AwaitDeployment"
+	Control_CancelDeployment_FullMethodName        = "/skep.control.v1.Control/CancelDeployment"
+	Control_ListDeployments_FullMethodName         = "/skep.control.v1.Control/ListDeployments"
+	Control_GetStackHistory_FullMethodName         = "/skep.control.v1.Control/GetStackHistory"
 	Control_RemoveService_FullMethodName           = "/skep.control.v1.Control/RemoveService"
 	Control_BalanceServices_FullMethodName         = "/skep.control.v1.Control/BalanceServices"
 	Control_Explain_FullMethodName                 = "/skep.control.v1.Control/Explain"
@@ -180,6 +187,20 @@ type ControlClient interface {
 	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
 	// the accepted ones before it.
 	TryChanges(ctx context.Context, in *TryChangesRequest, opts ...grpc.CallOption) (*TryChangesResponse, error)
+	// Plans the deployment of a stack and, if the plan has no fault, starts it in place of the one that is running. It returns when the
+	// networks, secrets and configs are stored. The leader then changes the services.
+	DeployStack(ctx context.Context, in *DeployStackRequest, opts ...grpc.CallOption) (*DeployStackResponse, error)
+	// Returns the plan of DeployStack, and changes nothing.
+	DiffStack(ctx context.Context, in *DiffStackRequest, opts ...grpc.CallOption) (*DiffStackResponse, error)
+	// Is DeployStack for the settings of an earlier deployment.
+	RollBackStack(ctx context.Context, in *RollBackStackRequest, opts ...grpc.CallOption) (*RollBackStackResponse, error)
+	// Returns the progress of a deployment when it has changed, or after a few seconds.
+	AwaitDeployment(ctx context.Context, in *AwaitDeploymentRequest, opts ...grpc.CallOption) (*AwaitDeploymentResponse, error)
+	// Ends the deployment of a stack that is running. Its changes so far stay.
+	CancelDeployment(ctx context.Context, in *CancelDeploymentRequest, opts ...grpc.CallOption) (*CancelDeploymentResponse, error)
+	// Below feature level 7, only the leader knows the deployments.
+	ListDeployments(ctx context.Context, in *ListDeploymentsRequest, opts ...grpc.CallOption) (*ListDeploymentsResponse, error)
+	GetStackHistory(ctx context.Context, in *GetStackHistoryRequest, opts ...grpc.CallOption) (*GetStackHistoryResponse, error)
 	RemoveService(ctx context.Context, in *RemoveServiceRequest, opts ...grpc.CallOption) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -573,6 +594,76 @@ func (c *controlClient) TryChanges(ctx context.Context, in *TryChangesRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TryChangesResponse)
 	err := c.cc.Invoke(ctx, Control_TryChanges_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) DeployStack(ctx context.Context, in *DeployStackRequest, opts ...grpc.CallOption) (*DeployStackResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeployStackResponse)
+	err := c.cc.Invoke(ctx, Control_DeployStack_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) DiffStack(ctx context.Context, in *DiffStackRequest, opts ...grpc.CallOption) (*DiffStackResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiffStackResponse)
+	err := c.cc.Invoke(ctx, Control_DiffStack_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RollBackStack(ctx context.Context, in *RollBackStackRequest, opts ...grpc.CallOption) (*RollBackStackResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RollBackStackResponse)
+	err := c.cc.Invoke(ctx, Control_RollBackStack_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) AwaitDeployment(ctx context.Context, in *AwaitDeploymentRequest, opts ...grpc.CallOption) (*AwaitDeploymentResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AwaitDeploymentResponse)
+	err := c.cc.Invoke(ctx, Control_AwaitDeployment_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CancelDeployment(ctx context.Context, in *CancelDeploymentRequest, opts ...grpc.CallOption) (*CancelDeploymentResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelDeploymentResponse)
+	err := c.cc.Invoke(ctx, Control_CancelDeployment_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ListDeployments(ctx context.Context, in *ListDeploymentsRequest, opts ...grpc.CallOption) (*ListDeploymentsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDeploymentsResponse)
+	err := c.cc.Invoke(ctx, Control_ListDeployments_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) GetStackHistory(ctx context.Context, in *GetStackHistoryRequest, opts ...grpc.CallOption) (*GetStackHistoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetStackHistoryResponse)
+	err := c.cc.Invoke(ctx, Control_GetStackHistory_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1658,6 +1749,20 @@ type ControlServer interface {
 	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
 	// the accepted ones before it.
 	TryChanges(context.Context, *TryChangesRequest) (*TryChangesResponse, error)
+	// Plans the deployment of a stack and, if the plan has no fault, starts it in place of the one that is running. It returns when the
+	// networks, secrets and configs are stored. The leader then changes the services.
+	DeployStack(context.Context, *DeployStackRequest) (*DeployStackResponse, error)
+	// Returns the plan of DeployStack, and changes nothing.
+	DiffStack(context.Context, *DiffStackRequest) (*DiffStackResponse, error)
+	// Is DeployStack for the settings of an earlier deployment.
+	RollBackStack(context.Context, *RollBackStackRequest) (*RollBackStackResponse, error)
+	// Returns the progress of a deployment when it has changed, or after a few seconds.
+	AwaitDeployment(context.Context, *AwaitDeploymentRequest) (*AwaitDeploymentResponse, error)
+	// Ends the deployment of a stack that is running. Its changes so far stay.
+	CancelDeployment(context.Context, *CancelDeploymentRequest) (*CancelDeploymentResponse, error)
+	// Below feature level 7, only the leader knows the deployments.
+	ListDeployments(context.Context, *ListDeploymentsRequest) (*ListDeploymentsResponse, error)
+	GetStackHistory(context.Context, *GetStackHistoryRequest) (*GetStackHistoryResponse, error)
 	RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -1916,6 +2021,27 @@ func (UnimplementedControlServer) PreviewService(context.Context, *PreviewServic
 }
 func (UnimplementedControlServer) TryChanges(context.Context, *TryChangesRequest) (*TryChangesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TryChanges not implemented")
+}
+func (UnimplementedControlServer) DeployStack(context.Context, *DeployStackRequest) (*DeployStackResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeployStack not implemented")
+}
+func (UnimplementedControlServer) DiffStack(context.Context, *DiffStackRequest) (*DiffStackResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DiffStack not implemented")
+}
+func (UnimplementedControlServer) RollBackStack(context.Context, *RollBackStackRequest) (*RollBackStackResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RollBackStack not implemented")
+}
+func (UnimplementedControlServer) AwaitDeployment(context.Context, *AwaitDeploymentRequest) (*AwaitDeploymentResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AwaitDeployment not implemented")
+}
+func (UnimplementedControlServer) CancelDeployment(context.Context, *CancelDeploymentRequest) (*CancelDeploymentResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelDeployment not implemented")
+}
+func (UnimplementedControlServer) ListDeployments(context.Context, *ListDeploymentsRequest) (*ListDeploymentsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDeployments not implemented")
+}
+func (UnimplementedControlServer) GetStackHistory(context.Context, *GetStackHistoryRequest) (*GetStackHistoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetStackHistory not implemented")
 }
 func (UnimplementedControlServer) RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveService not implemented")
@@ -2579,6 +2705,132 @@ func _Control_TryChanges_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).TryChanges(ctx, req.(*TryChangesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_DeployStack_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeployStackRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).DeployStack(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_DeployStack_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).DeployStack(ctx, req.(*DeployStackRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_DiffStack_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiffStackRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).DiffStack(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_DiffStack_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).DiffStack(ctx, req.(*DiffStackRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RollBackStack_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RollBackStackRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RollBackStack(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RollBackStack_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RollBackStack(ctx, req.(*RollBackStackRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_AwaitDeployment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AwaitDeploymentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).AwaitDeployment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_AwaitDeployment_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).AwaitDeployment(ctx, req.(*AwaitDeploymentRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CancelDeployment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelDeploymentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CancelDeployment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CancelDeployment_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CancelDeployment(ctx, req.(*CancelDeploymentRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ListDeployments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDeploymentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ListDeployments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ListDeployments_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ListDeployments(ctx, req.(*ListDeploymentsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_GetStackHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetStackHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetStackHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetStackHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetStackHistory(ctx, req.(*GetStackHistoryRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4272,6 +4524,34 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TryChanges",
 			Handler:    _Control_TryChanges_Handler,
+		},
+		{
+			MethodName: "DeployStack",
+			Handler:    _Control_DeployStack_Handler,
+		},
+		{
+			MethodName: "DiffStack",
+			Handler:    _Control_DiffStack_Handler,
+		},
+		{
+			MethodName: "RollBackStack",
+			Handler:    _Control_RollBackStack_Handler,
+		},
+		{
+			MethodName: "AwaitDeployment",
+			Handler:    _Control_AwaitDeployment_Handler,
+		},
+		{
+			MethodName: "CancelDeployment",
+			Handler:    _Control_CancelDeployment_Handler,
+		},
+		{
+			MethodName: "ListDeployments",
+			Handler:    _Control_ListDeployments_Handler,
+		},
+		{
+			MethodName: "GetStackHistory",
+			Handler:    _Control_GetStackHistory_Handler,
 		},
 		{
 			MethodName: "RemoveService",

@@ -29,7 +29,7 @@ const (
 	DeploymentState_DEPLOYMENT_STATE_SUCCEEDED   DeploymentState = 2
 	// It has succeeded, except that nodes were left out or a tag was not checked.
 	DeploymentState_DEPLOYMENT_STATE_PARTIAL DeploymentState = 3
-	// A service has canaries. After their promotion, the state becomes SUCCEEDED unless steps were postponed.
+	// The steps have ended, and a service has canaries. Their promotion or rollback decides the last state.
 	DeploymentState_DEPLOYMENT_STATE_AWAITS_PROMOTION DeploymentState = 4
 	DeploymentState_DEPLOYMENT_STATE_FAILED           DeploymentState = 5
 	// A user has cancelled it, or its own user has lost the access.
@@ -348,8 +348,10 @@ type Deployment struct {
 	RegistryAuths []*RegistryAuth `protobuf:"bytes,13,rep,name=registry_auths,json=registryAuths,proto3" json:"registry_auths,omitempty"`
 	// Says for each tag whose registry has not answered that it may have a newer image.
 	UncheckedImages []string `protobuf:"bytes,14,rep,name=unchecked_images,json=uncheckedImages,proto3" json:"unchecked_images,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The bytes with which the record and its configs count against the limit of the histories.
+	Size          uint64 `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Deployment) Reset() {
@@ -478,6 +480,13 @@ func (x *Deployment) GetUncheckedImages() []string {
 		return x.UncheckedImages
 	}
 	return nil
+}
+
+func (x *Deployment) GetSize() uint64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
 }
 
 // A Deployer is the caller with whose permissions the leader makes the changes of a deployment.
@@ -1649,7 +1658,7 @@ var File_skep_model_v1_deployment_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\n" +
-	"\x1eskep/model/v1/deployment.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\x95\x04\n" +
+	"\x1eskep/model/v1/deployment.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa9\x04\n" +
 	"\n" +
 	"Deployment\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
@@ -1667,7 +1676,8 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\x05steps\x18\v \x03(\v2\x1d.skep.model.v1.DeploymentStepR\x05steps\x12#\n" +
 	"\rleft_services\x18\f \x03(\tR\fleftServices\x12B\n" +
 	"\x0eregistry_auths\x18\r \x03(\v2\x1b.skep.model.v1.RegistryAuthR\rregistryAuths\x12)\n" +
-	"\x10unchecked_images\x18\x0e \x03(\tR\x0funcheckedImages\"\xcf\x01\n" +
+	"\x10unchecked_images\x18\x0e \x03(\tR\x0funcheckedImages\x12\x12\n" +
+	"\x04size\x18\x0f \x01(\x04R\x04size\"\xcf\x01\n" +
 	"\bDeployer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12+\n" +

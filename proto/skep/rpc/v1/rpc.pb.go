@@ -203,7 +203,9 @@ type Policy struct {
 	// they use.
 	Records bool `protobuf:"varint,8,opt,name=records,proto3" json:"records,omitempty"`
 	// The users of teams may call the method, for the objects of the teams in which they have the permission.
-	Teams         bool `protobuf:"varint,9,opt,name=teams,proto3" json:"teams,omitempty"`
+	Teams bool `protobuf:"varint,9,opt,name=teams,proto3" json:"teams,omitempty"`
+	// A cheap read at the leader, which does not count against the rate of a team.
+	Unmetered     bool `protobuf:"varint,10,opt,name=unmetered,proto3" json:"unmetered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +299,13 @@ func (x *Policy) GetRecords() bool {
 func (x *Policy) GetTeams() bool {
 	if x != nil {
 		return x.Teams
+	}
+	return false
+}
+
+func (x *Policy) GetUnmetered() bool {
+	if x != nil {
+		return x.Unmetered
 	}
 	return false
 }
@@ -897,7 +906,7 @@ var File_skep_rpc_v1_rpc_proto protoreflect.FileDescriptor
 
 const file_skep_rpc_v1_rpc_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/rpc/v1/rpc.proto\x12\vskep.rpc.v1\x1a google/protobuf/descriptor.proto\"\xf1\x01\n" +
+	"\x15skep/rpc/v1/rpc.proto\x12\vskep.rpc.v1\x1a google/protobuf/descriptor.proto\"\x8f\x02\n" +
 	"\x06Policy\x12\"\n" +
 	"\x03who\x18\x01 \x03(\x0e2\x10.skep.rpc.v1.WhoR\x03who\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\bR\x06leader\x12\x12\n" +
@@ -907,7 +916,9 @@ const file_skep_rpc_v1_rpc_proto_rawDesc = "" +
 	"\x04deed\x18\x06 \x01(\tR\x04deed\x12\x14\n" +
 	"\x05shows\x18\a \x01(\bR\x05shows\x12\x18\n" +
 	"\arecords\x18\b \x01(\bR\arecords\x12\x14\n" +
-	"\x05teams\x18\t \x01(\bR\x05teams\"\xd8\x01\n" +
+	"\x05teams\x18\t \x01(\bR\x05teams\x12\x1c\n" +
+	"\tunmetered\x18\n" +
+	" \x01(\bR\tunmetered\"\xd8\x01\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12#\n" +
 	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\x12\x18\n" +
