@@ -52,6 +52,9 @@ var guides = []man.Guide{
 	{Command: "service rm", Examples: []man.Example{
 		{Purpose: "Remove web and stop its tasks. Named volumes keep their data.", Line: "ctl service rm web"},
 	}},
+	{Command: "stack rollback", Examples: []man.Example{
+		{Purpose: "Return the stack shop to its last successful deployment with other settings.", Line: "ctl stack rollback shop"},
+	}},
 	{Command: "stack deploy", Examples: []man.Example{
 		{Purpose: "Create the stack shop from a file, or update the stack.", Line: "ctl stack deploy --compose-file stack.yml shop"},
 		{

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // push gives the image app:N the digest of the digit N, and the platforms.
@@ -56,10 +55,11 @@ func TestPlatformsChangeNoUnchangedStack(t *testing.T) {
 		}
 		deployAgain := func(image, want string) {
 			t.Helper()
+			s.Registry.Questions.Store(0)
 			deploy(image, want)
 			s.wantNoChange()
-			if asked := clitest.Requests[*controlv1.ResolveImageRequest](s.Swarm); len(asked) != 1 {
-				t.Errorf("%d questions for the registry, want only that for the digest", len(asked))
+			if asked := s.Registry.Questions.Load(); asked != 1 {
+				t.Errorf("%d questions for the registry, want only that for the digest", asked)
 			}
 		}
 		deploy("app:1", "")

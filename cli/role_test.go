@@ -36,7 +36,7 @@ func TestRoleCommands(t *testing.T) {
 			t.Errorf("got a limit for an admin's %s, want none: %s", d.Method, d.Limit)
 		}
 	}
-	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "role", "inspect", "--pretty", "viewer"), 0, "Name:                   viewer\nDescription:            read everything except tokens, keys and users\nPermissions:\n check the container network of a node\n end one's own login\n explain a service, task or node\n list tasks\n list the certificates of services\n list the cluster volumes\n list the configs\n list the failures of nodes\n list the managers\n")
+	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "role", "inspect", "--pretty", "viewer"), 0, "Name:                   viewer\nDescription:            read everything except tokens, keys and users\nPermissions:\n check the container network of a node\n compare a stack with its files\n end one's own login\n explain a service, task or node\n list tasks\n list the certificates of services\n list the cluster volumes\n list the configs\n list the deployments\n list the failures of nodes\n list the managers\n")
 	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "role", "inspect", "king"), 1, "", `ctl: there is no role "king"`, "roles are discovery, viewer, supplier, rotator, operator, admin")
 	check(t, clitest.RunWithoutDaemon(t, iostreams.Streams{}, "role", "inspect"), 2, "", "role inspect: no role given")
 }

@@ -1,14 +1,18 @@
 package cli_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const shopFile = `services:
@@ -31,6 +35,8 @@ configs: {page: {content: hello}}
 type shop struct {
 	*clitest.Swarm
 	dir string
+	// before is the state before the last command.
+	before *atomic.Pointer[store.Snapshot]
 }
 
 func inShop(t *testing.T, test func(shop)) {
@@ -39,7 +45,7 @@ func inShop(t *testing.T, test func(shop)) {
 }
 
 func newShop(swarm *clitest.Swarm) shop {
-	s := shop{swarm, swarm.TempDir()}
+	s := shop{swarm, swarm.TempDir(), &atomic.Pointer[store.Snapshot]{}}
 	s.write("key", "hunter2")
 	s.write("shop.yml", shopFile)
 	return s
@@ -56,6 +62,7 @@ func (s shop) write(name, text string) {
 func (s shop) run(command string, args ...string) clitest.Result {
 	s.Helper()
 	s.ForgetCalls()
+	s.before.Store(s.Snapshot())
 	r := s.RunIn(s.Context(), iostreams.Streams{Environ: func() []string { return []string{"TAG=2"} }},
 		slices.Concat([]string{"stack", command, "-c", filepath.Join(s.dir, "shop.yml")}, args)...)
 	r.Err = strings.ReplaceAll(r.Err, s.dir+"/", "")
@@ -65,11 +72,25 @@ func (s shop) run(command string, args ...string) clitest.Result {
 // wantNoChange checks that the last command has changed nothing.
 func (s shop) wantNoChange() {
 	s.Helper()
-	for _, call := range s.Calls() {
-		if strings.HasPrefix(call, "Create") || strings.HasPrefix(call, "Remove") || call == "UpdateService" || call == "UpdateConfig" {
-			s.Errorf("the command called %s", call)
+	if before, after := objectsOf(s.before.Load()), objectsOf(s.Snapshot()); !slices.Equal(before, after) {
+		s.Errorf("the command has changed the objects from %q to %q", before, after)
+	}
+}
+
+// objectsOf describes the services, networks, secrets and configs without what the managers write by themselves.
+func objectsOf(snap *store.Snapshot) (all []string) {
+	for svc := range snap.Services() {
+		all = append(all, fmt.Sprint(svc.GetSpec(), svc.GetLastRevision(), svc.GetRemoving(), len(svc.GetJob().GetRuns())))
+	}
+	for n := range snap.Networks() {
+		all = append(all, fmt.Sprint(n.GetSpec(), n.GetRemoving()))
+	}
+	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
+		for f := range snap.Files(kind) {
+			all = append(all, fmt.Sprint(f.GetSpec(), f.GetMeta().GetVersion()))
 		}
 	}
+	return all
 }
 
 // imageOf returns the image of a service.
@@ -135,9 +156,9 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 		"a service of another stack": {file: shopFile, want: []string{"ctl: shop.yml: line 2: services.web: service shop_web exists, and is not in stack shop\n"},
 			before: "service create -d --name shop_web nginx"},
 		"ports of the swarm": {file: "services:\n  web:\n    image: nginx\n    ports:\n      - 2377:80\n  db:\n    image: postgres\n    ports: [\"22:22\", \"51820:53/udp\", \"53:53/udp\"]\n", want: []string{
-			"ctl: shop.yml: line 4: services.web.ports: port 2377/tcp: the managers of the swarm use it\n",
-			"ctl: shop.yml: line 8: services.db.ports: port 22/tcp: operators would lose their SSH access to the nodes\n" +
-				"ctl: shop.yml: line 8: services.db.ports: port 51820/udp: the nodes send each other the packets of containers through it\n"}},
+			"ctl: shop.yml: line 4: services.web.ports: port 2377: the managers of the swarm use it\n",
+			"ctl: shop.yml: line 8: services.db.ports: port 22: operators would lose their SSH access to the nodes; " +
+				"port 51820/udp: the nodes send each other the packets of containers through it\n"}},
 		"a port after a range": {file: "services:\n  web:\n    image: nginx\n    ports:\n      - 8000-8002:80-82\n      - 9090:90\n      - 9090:91\n      - 9092:92\n      - 9093:93\n", want: []string{
 			"ctl: shop.yml: line 7: services.web.ports.4: port 9090/tcp is already published by this service\n"}},
 		"ports of the hosts' network": {file: "services:\n  web:\n    image: nginx\n    network_mode: host\n    ports: [\"8080:80\"]\n  db:\n    image: postgres\n    network_mode: host\n" +
@@ -172,7 +193,7 @@ func TestATimeoutNamesWhatEachServiceWaitsFor(t *testing.T) {
 	inShop(t, func(s shop) {
 		s.write("shop.yml", "services: {web: {image: nginx, command: [hang], deploy: {replicas: 2}}, db: {image: postgres, command: [hang]}}")
 		check(t, s.run("deploy", "shop", "--timeout", "2s"), 1, "Creating service shop_web\n",
-			"waiting for stack shop to converge: shop_db: 0 of 1 tasks run, shop_web: 0 of 2 tasks run\n", `"ctl stack ps shop"`)
+			"waiting for stack shop to converge: shop_db: 0 of 1 tasks run, shop_web: 0 of 2 tasks run\n", `"ctl stack history shop"`)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
@@ -87,7 +88,7 @@ func TestAnApplicationChangesAfterItsMigrationHasCompleted(t *testing.T) {
 		if code != 0 {
 			t.Errorf("exit code %d, want 0:\n%s", code, out)
 		}
-		wantInOrder(s.T, out, "shop_store: converged", "Updating service shop_migrate", "shop_migrate: converged", "Updating service shop_app", "Updating service shop_admin")
+		wantInOrder(s.T, out, "Updating service shop_migrate", "shop_migrate: converged", "Updating service shop_app", "Updating service shop_admin")
 
 		r := s.run("deploy", "shop")
 		s.wantNoChange()
@@ -111,7 +112,7 @@ func TestAFailedMigrationLeavesItsDependentsUnchanged(t *testing.T) {
 			wantInOrder(s.T, r.Err, "ctl: service shop_app stays unchanged, because service shop_migrate has failed\n", "service shop_admin stays unchanged, because service shop_migrate has failed\n",
 				"ctl: service shop_worker is not created, because service shop_migrate has failed\n", fmt.Sprintf("service shop_migrate: run %d of the job did not complete", i+2))
 			if i == 0 {
-				wantInOrder(s.T, r.Err, "services.report.depends_on.migrate: service shop_migrate has failed; the deployment continues")
+				wantInOrder(s.T, r.Err, "service shop_report is deployed although service shop_migrate has failed, because the dependency is not required")
 			}
 		}
 	})
@@ -129,10 +130,10 @@ func TestAnInterruptedDeploymentNamesTheServicesThatWait(t *testing.T) {
 				interrupt()
 			}
 		})
-		if code == 0 || strings.Contains(out, "Updating service shop_app") || strings.Contains(out, "in the background") {
-			t.Errorf("exit code %d, want an error, an unchanged shop_app and no promise to continue:\n%s", code, out)
+		if code == 0 || strings.Contains(out, "Updating service shop_app") {
+			t.Errorf("exit code %d, want an error and an unchanged shop_app:\n%s", code, out)
 		}
-		wantInOrder(s.T, out, "Creating service shop_worker", "stack shop is not deployed completely; deploy it again to continue with shop_app\n", "interrupted while waiting for stack shop to converge: ")
+		wantInOrder(s.T, out, "Creating service shop_worker", "the leader continues the deployment with shop_app; to stop that: ctl stack cancel shop\n", "interrupted while waiting for stack shop to converge: ")
 	})
 }
 
@@ -189,9 +190,14 @@ func TestADetachedDeploymentKeepsTheOrder(t *testing.T) {
 	t.Parallel()
 	inShop(t, func(s shop) {
 		next := s.deployFirstVersion("crash")
-		check(t, s.run("deploy", "--detach", "shop"), 1, "", "service shop_app stays unchanged, because service shop_migrate has failed")
-		s.write("shop.yml", strings.NewReplacer("[crash]", "[complete]", `"admin:2",`, `"admin:2", command: [hang],`).Replace(next))
-		check(t, s.run("deploy", "--detach", "shop"), 0, "Updating service shop_migrate\nUpdating service shop_app\nUpdating service shop_admin\n")
+		check(t, s.run("deploy", "--detach", "shop"), 0, "Updating service shop_migrate\n", "the leader continues the deployment with shop_app, shop_admin;")
+		time.Sleep(time.Minute)
+		if image := imageOf(s.Swarm, "shop_app"); !strings.Contains(image, "app:1") {
+			t.Errorf("shop_app has the image %s after a failed migration", image)
+		}
+		s.write("shop.yml", strings.Replace(next, "[crash]", "[complete]", 1))
+		check(t, s.run("deploy", "--detach", "shop"), 0, "Updating service shop_migrate\n")
+		s.Await("the new image", func() bool { return strings.Contains(imageOf(s.Swarm, "shop_admin"), "admin:2") })
 	})
 }
 

@@ -25,8 +25,11 @@ func TestADeploymentDoesNotTakeTheMigrationOfAnotherOneForItsOwn(t *testing.T) {
 	clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 		s.Ctl(deployRelease(s, "old", "complete"))
 		var first sync.Once
-		clitest.OnRequest(s, func(context.Context, *controlv1.WatchServiceStatusRequest) error {
-			first.Do(func() { s.RunLine("service update -d --env-add V=other s_migrate") })
+		clitest.OnRequest(s, func(context.Context, *controlv1.AwaitDeploymentRequest) error {
+			first.Do(func() {
+				time.Sleep(clitest.StepTime)
+				s.RunLine("service update -d --env-add V=other s_migrate")
+			})
 			return nil
 		})
 		s.Want(deployRelease(s, "mine", "complete"), 1, "another update or a rollback has replaced the settings of the files")
@@ -61,7 +64,7 @@ func TestADeploymentReplacesARunThatFailsButGivesUpOnOneThatHangs(t *testing.T) 
 	for program, code := range map[string]int{"crash": 0, "missing": 0, "serve": 1} {
 		clitest.InSwarm(t, clitest.Config{}, func(s *clitest.Swarm) {
 			s.Want(deployRelease(s, "1", program), 1)
-			if r := s.Want(deployRelease(s, "2", "complete"), code); code == 1 && !strings.Contains(r.Err, "run 1 of job s_migrate to end") {
+			if r := s.Want(deployRelease(s, "2", "complete"), code); code == 1 && !strings.Contains(r.Err, "job s_migrate is still running; the deployment waits for the end of run 1") {
 				t.Errorf("want the run for which it has waited, got %v", r)
 			}
 		})

@@ -2,7 +2,6 @@ package cli_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -69,31 +68,28 @@ func TestTheRefusalsOfADryRunHaveTheirLines(t *testing.T) {
 	})
 }
 
-func TestAStackIsComparedWithoutADryRunOnlyIfItCannotHaveOne(t *testing.T) {
+func TestAStackWithAFaultDoesNotWaitForARegistry(t *testing.T) {
 	t.Parallel()
-	for kind, code := range map[error]int{errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
-		inShop(t, func(s shop) {
-			s.Fail("TryChanges", kind)
-			if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
-				t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
-			}
-		})
-	}
+	inShop(t, func(s shop) {
+		s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
+		check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
+		s.wantNoChange()
+		if n := s.Registry.Questions.Load(); n > 0 {
+			t.Errorf("got %d questions for the registry, want none", n)
+		}
+	})
 }
 
-func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedDryRun(t *testing.T) {
+func TestAManagerOfThePreviousVersionIsRefusedWithTheNextStep(t *testing.T) {
 	t.Parallel()
-	for _, result := range []error{nil, errdefs.ErrResourceExhausted, errdefs.ErrInternal} {
-		inShop(t, func(s shop) {
-			s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
-			s.Fail("TryChanges", result)
-			check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
-			s.wantNoChange()
-			if slices.Contains(s.Calls(), "ResolveImage") {
-				t.Errorf("dry run with the result %v: calls %q, want none for an image", result, s.Calls())
-			}
-		})
-	}
+	inShop(t, func(s shop) {
+		for command, method := range map[string]string{"deploy": "DeployStack", "diff": "DiffStack"} {
+			s.Fail(method, errdefs.ErrNotImplemented)
+			check(t, s.run(command, "shop"), 1, "", "has version 0.4 and does not run deployments", "hint: upgrade the managers")
+		}
+		s.Fail("CancelDeployment", errdefs.ErrNotImplemented)
+		s.Ctl("stack rm shop")
+	})
 }
 
 func TestADeploymentChangesNothingBelowTheFloor(t *testing.T) {

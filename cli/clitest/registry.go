@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/distribution/reference"
 
@@ -15,6 +16,9 @@ import (
 
 // A Registry answers the questions of the manager about images. An image that no test has pushed exists too, but gets no digest.
 type Registry struct {
+	// Questions counts the questions of the manager.
+	Questions atomic.Int64
+
 	mu     sync.Mutex       // guards images
 	images map[string]Image // by the full name with the tag, and by that with the digest
 }
@@ -68,6 +72,7 @@ func (r *Registry) connect(api *control.Config) {
 
 // ask returns an image, or the error that the container runtime of the manager would return.
 func (r *Registry) ask(ctx context.Context, named reference.Named, auth *modelv1.RegistryAuth) (Image, error) {
+	r.Questions.Add(1)
 	key := reference.TagNameOnly(named).String()
 	if pinned, is := named.(reference.Digested); is {
 		key = fmt.Sprintf("%s@%s", named.Name(), pinned.Digest())

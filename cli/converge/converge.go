@@ -88,7 +88,7 @@ func WaitAll(ctx context.Context, c *cli.Context, api *conn.Conn, what, show str
 	return g.Finish(ctx, show)
 }
 
-// A Group waits for several services, also while the caller still changes others.
+// A Group waits for several services.
 type Group struct {
 	progress.Waiter
 	api *conn.Conn
@@ -112,7 +112,7 @@ func NewGroup(c *cli.Context, api *conn.Conn, what string) *Group {
 	return g
 }
 
-// Finish does what WaitAll does, for the services of the group. Unlike after WaitUntil, a timeout says that the operation continues
+// Finish does what WaitAll does, for the services of the group. A timeout says that the operation continues
 // in the background.
 func (g *Group) Finish(ctx context.Context, show string) error {
 	g.api.Background(show)

@@ -9,7 +9,6 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/servicestatus"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // A Member is a service to wait for.
@@ -20,9 +19,6 @@ type Member struct {
 	Goal convergence.Goal
 	// Unchanged is true if the caller has not changed the service. The time that its tasks have run then counts as monitored.
 	Unchanged bool
-	// Verify gets each state of the service from Goal.Version on. If it returns an error for a state that has converged, the service
-	// has failed. It may be nil.
-	Verify func(*controlv1.ServiceView) error
 }
 
 // A member is a service with its progress.

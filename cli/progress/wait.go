@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/convergence"
-	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -35,31 +34,13 @@ type Waiter struct {
 	OnProgress func(string)
 
 	members []*member
-	byName  map[string]*member
 }
 
-// Add adds services. Those that an earlier wait has monitored keep their progress.
+// Add adds services.
 func (w *Waiter) Add(members ...Member) {
-	if w.byName == nil {
-		w.byName = make(map[string]*member)
-	}
 	for _, m := range members {
-		added := &member{id: m.ID, Tracker: convergence.Tracker{Name: m.Name, Goal: m.Goal, Unchanged: m.Unchanged, Verify: m.Verify}}
-		w.members, w.byName[m.Name] = append(w.members, added), added
+		w.members = append(w.members, &member{id: m.ID, Tracker: convergence.Tracker{Name: m.Name, Goal: m.Goal, Unchanged: m.Unchanged}})
 	}
-}
-
-// Result reports whether the service with the name has converged, also if it has left nodes out, or will not without a change.
-// Both are false for a service that was not added.
-func (w *Waiter) Result(name string) (converged, failed bool) {
-	m := w.byName[name]
-	return m != nil && m.IsStable(), m != nil && m.Outcome().Fault != nil
-}
-
-// HasCanaries reports whether the update of the service with the name needs a promotion.
-func (w *Waiter) HasCanaries(name string) bool {
-	m := w.byName[name]
-	return m != nil && rollout.Of(m.Report().Service).Canaries > 0
 }
 
 // An Outcome is the end of the wait for one service.
@@ -70,7 +51,7 @@ type Outcome struct {
 
 // Wait returns after each service has converged, or will not without a change.
 func (w *Waiter) Wait(ctx context.Context) (outcomes []Outcome, err error) {
-	if err := w.WaitUntil(ctx, func() bool { return !slices.ContainsFunc(w.members, (*member).IsOpen) }); err != nil {
+	if err := w.watch(ctx); err != nil {
 		return nil, err
 	}
 	for _, m := range w.members {
@@ -85,12 +66,11 @@ type watchResult struct {
 	err     error
 }
 
-// WaitUntil shows the progress until enough returns true. It asks only while it knows the present state of all services.
-func (w *Waiter) WaitUntil(ctx context.Context, enough func() bool) error {
+// watch shows the progress until no service is open.
+func (w *Waiter) watch(ctx context.Context) error {
 	var services [][]byte
 	for _, m := range w.members {
 		services = append(services, []byte(m.id))
-		m.Interrupt()
 	}
 	inner, stop := context.WithCancel(ctx)
 	results, ended := make(chan watchResult), make(chan error, 1)
@@ -98,7 +78,7 @@ func (w *Waiter) WaitUntil(ctx context.Context, enough func() bool) error {
 	if len(services) > 0 {
 		wg.Go(func() { ended <- w.receive(inner, services, results) })
 	}
-	err := w.follow(ctx, results, ended, enough)
+	err := w.follow(ctx, results, ended)
 	stop()
 	wg.Wait()
 	return err
@@ -142,7 +122,7 @@ func send(ctx context.Context, to chan<- watchResult, r watchResult) bool {
 }
 
 // follow updates the progress after each message, and each second while it monitors a service.
-func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <-chan error, enough func() bool) error {
+func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <-chan error) error {
 	var frame []Line
 	defer func() {
 		if w.Screen != nil {
@@ -158,7 +138,7 @@ func (w *Waiter) follow(ctx context.Context, results <-chan watchResult, ended <
 			}
 			frame = w.frame(now, broke)
 		}
-		if w.reportProgress(broke); isComplete && enough() {
+		if w.reportProgress(broke); isComplete && !slices.ContainsFunc(w.members, (*member).IsOpen) {
 			return nil
 		}
 		if w.Screen != nil && len(frame) > 0 {

@@ -15,8 +15,8 @@ import (
 const (
 	// maxEnvironmentBytes limits the environment files, and the variables that settings name.
 	maxEnvironmentBytes = 32 << 20
-	// maxDataBytes limits the files of secrets and configs. A swarm stores no more.
-	maxDataBytes = 256 << 20
+	// maxDataBytes limits the files of secrets and configs.
+	maxDataBytes = maxStackBytes
 )
 
 // maxData is more than a secret or config may have, so that the error names the limit.
@@ -36,7 +36,7 @@ func (in *inputs) err() error {
 	case in.environmentBytes > maxEnvironmentBytes:
 		return fmt.Errorf("the stack takes more than %d MiB from variables and from files under env_file; each use counts", maxEnvironmentBytes>>20)
 	case in.dataBytes > maxDataBytes:
-		return fmt.Errorf("the files of the stack's secrets and configs have more than %d MiB, which a swarm cannot store", maxDataBytes>>20)
+		return fmt.Errorf("the files of the stack's secrets and configs have more than %d MiB; create the large ones with their own commands, and declare them with external: true", maxDataBytes>>20)
 	}
 	return nil
 }

@@ -15,16 +15,16 @@ import (
 
 // checkLevel adds a fault for each setting that the swarm cannot run yet. The check of the request would refuse these
 // settings too, but without their lines.
-func (d source) checkLevel(ctx context.Context, api *conn.Conn) error {
-	for _, s := range d.Services {
-		needs := featurelevel.Needs(&controlv1.UpdateServiceRequest{Spec: s.Spec, Template: s.Template, Canaries: s.Canaries})
+func (s source) checkLevel(ctx context.Context, api *conn.Conn) error {
+	for _, svc := range s.Services {
+		needs := featurelevel.Needs(&controlv1.UpdateServiceRequest{Spec: svc.Spec, Template: svc.Template, Canaries: svc.Canaries})
 		for _, need := range slices.CompactFunc(needs, func(a, b featurelevel.Need) bool { return a.Title == b.Title }) {
 			text, err := levelFault(ctx, api, need.Title, need.Level)
 			if err != nil {
 				return err
 			}
 			if text != "" {
-				d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: text})
+				s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path, Text: text})
 			}
 		}
 	}

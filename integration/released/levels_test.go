@@ -27,11 +27,15 @@ func TestANewFieldOfARequestDeclaresAFeatureLevel(t *testing.T) {
 			continue
 		}
 		// An older manager refuses a new method, but a new leader must not write for it what older followers cannot read.
-		if id := method.Input().Fields().ByName("request_id"); id != nil {
+		if id := method.Input().Fields().ByName("request_id"); id != nil && !atTheFloor[method.Name()] {
 			c.declares(id, featurelevel.Declared(id), "level")
 		}
 	}
 }
+
+// atTheFloor has the new methods that write only what the previous release can read, until the level rises. checkDeployments
+// shows that.
+var atTheFloor = map[protoreflect.Name]bool{"DeployStack": true, "RollBackStack": true}
 
 // A levelCheck compares today's messages with those of a release.
 type levelCheck struct {

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/integration/internal/statedir"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/manager/control"
@@ -170,6 +171,11 @@ func (r release) settings(s *store.Snapshot) map[string]proto.Message {
 			o.Node.Spec.Role, o.Node.Spec.Witness = 0, false
 			all[fmt.Sprintf("node %x", o.Node.GetId())] = o.Node.GetSpec()
 		case *logv1.Record_Service:
+			if job := o.Service.GetDeployedJob(); job != nil { // a deployment at level 7 moves these labels into the field
+				if o.Service.Spec.Labels["skep.stack.schedule"] = "true"; job.GetFirstRun() > 0 {
+					o.Service.Spec.Labels["skep.stack.run"] = fmt.Sprint(job.GetFirstRun())
+				}
+			}
 			all["service "+o.Service.GetSpec().GetName()] = o.Service.GetSpec()
 			all["target revision of "+o.Service.GetSpec().GetName()] = s.Revision(parseID(r, o.Service.GetId()), o.Service.GetTarget())
 		case *logv1.Record_Revision:
@@ -226,6 +232,16 @@ func (r release) checkDeployments(level uint32, m *manager) {
 	}
 	when := fmt.Sprintf("after a deployment of %s at level %d", strings.Join(stacks, " and "), level)
 	r.checkKept(when, before, m.store.Snapshot())
+	if after := m.store.Snapshot(); level < featurelevel.Seventh {
+		for d := range after.Deployments() {
+			r.Errorf("%s: the state has a deployment of %s, which the previous release cannot read", when, d.GetStack())
+		}
+		for svc := range after.Services() {
+			if svc.GetDeployedJob() != nil {
+				r.Errorf("%s: %s has a field that the previous release drops", when, svc.GetSpec().GetName())
+			}
+		}
+	}
 	known := r.settings(before)
 	for object := range r.settings(m.store.Snapshot()) {
 		if known[object] == nil {

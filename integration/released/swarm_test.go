@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -79,7 +80,10 @@ func (r release) serve(m *manager) *swarm {
 	}
 	served := make(chan error, 1)
 	go func() { served <- server.ServeUnix(l) }()
+	var engine sync.WaitGroup
+	engine.Go(func() { _ = api.RunDeployments(r.Context(), slog.New(slog.DiscardHandler)) }) // it ends with the test
 	r.Cleanup(func() {
+		engine.Wait()
 		server.Stop(context.Background())
 		<-served // Stop makes Serve return
 		_ = os.RemoveAll(dir)

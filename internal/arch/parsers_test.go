@@ -45,6 +45,8 @@ var unfuzzed = map[string]string{
 	"agent/csi":                            "reads its own records, which containers cannot reach",
 	"agent/detached":                       "reads process ids from the kernel and from its own files",
 	"agent/exec/exectest":                  "used only by tests",
+	"cli/stack":                            "reads one number with strconv",
+	"manager/control/deployments":          "reads one number in a label with strconv",
 	"cli/clitest":                          "used only by tests",
 	"internal/imagetrust/imagetrusttest":   "used only by tests",
 	"internal/nodefault":                   "reads the address of a connection, which a manager has recorded, with net/netip",

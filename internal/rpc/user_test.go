@@ -65,6 +65,8 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateNetwork": operators, "Control/RemoveNetwork": operators,
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
+	"Control/DeployStack": operators, "Control/RollBackStack": operators, "Control/CancelDeployment": operators,
+	"Control/DiffStack": viewers, "Control/AwaitDeployment": viewers, "Control/ListDeployments": viewers, "Control/GetStackHistory": viewers,
 	"Control/CompareFile": operators, "Control/DeployFile": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
 	"Control/CreateClusterVolume": operators, "Control/UpdateClusterVolume": operators, "Control/RemoveClusterVolume": operators,

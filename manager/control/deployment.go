@@ -38,12 +38,12 @@ func (s *Server) deploymentControl(ctx context.Context, teams []string, isChange
 // forDeployments implements [deployments.Control].
 type forDeployments struct{ *Server }
 
-func (s forDeployments) DB() *store.DB { return s.cfg.DB }
+func (f forDeployments) DB() *store.DB { return f.cfg.DB }
 
 func (forDeployments) SeesValues(ctx context.Context, name string) bool { return seesValues(ctx, name) }
 
-func (s forDeployments) StateAfter(ctx context.Context, snap *store.Snapshot, changes []*controlv1.TrialChange) *store.Snapshot {
-	d := dryRun{server: s.Server, snap: snap}
+func (f forDeployments) StateAfter(ctx context.Context, snap *store.Snapshot, changes []*controlv1.TrialChange) *store.Snapshot {
+	d := dryRun{server: f.Server, snap: snap}
 	for _, change := range changes {
 		if after, err := d.try(ctx, change, imageAnswer{}); err == nil || teams.BrokenRules(err) != nil {
 			d.snap = after

@@ -10,9 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,6 +29,16 @@ var readersOfTemplates = map[protoreflect.Name]func(context.Context, *world) (pr
 	},
 	"GetService": func(ctx context.Context, w *world) (proto.Message, error) {
 		return w.GetService(ctx, &controlv1.GetServiceRequest{Ref: "web"})
+	},
+	"AwaitDeployment": func(ctx context.Context, w *world) (proto.Message, error) {
+		web := w.Snapshot().ServiceByName("web").GetId()
+		if w.Snapshot().Deployment(id.Of(web)) == nil {
+			w.Do(&logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: &modelv1.Deployment{
+				Id: web, Stack: "shop", Number: 1, State: modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING,
+				Steps: []*modelv1.DeploymentStep{{Status: &modelv1.StepStatus{State: modelv1.StepState_STEP_STATE_STARTED, Object: web}}},
+			}}})
+		}
+		return w.AwaitDeployment(ctx, &controlv1.AwaitDeploymentRequest{Deployment: web})
 	},
 	"ListTasks": func(ctx context.Context, w *world) (proto.Message, error) {
 		return w.ListTasks(ctx, &controlv1.ListTasksRequest{Templates: true})

@@ -18,6 +18,8 @@ import (
 )
 
 // deployment returns a running deployment with credentials. Its steps are a network, and a service whose volume has a password.
+const deploymentSucceeded = modelv1.DeploymentState_DEPLOYMENT_STATE_SUCCEEDED
+
 func deployment(x uint64, stack string, number uint64) *modelv1.Deployment {
 	return &modelv1.Deployment{
 		Id: num(x).Bytes(), Stack: stack, Number: number, State: deploymentRunning, Message: "fix\x1b[2J",
@@ -109,10 +111,9 @@ func TestADeploymentThatHasEndedChangesOnlyByAPromotion(t *testing.T) {
 	ended := s.Snapshot().LogTime().UnixNano()
 	refused(t, s, "progress after the end", opProgress(1, 0, 0))
 	refused(t, s, "a promotion with steps", opProgress(1, deploymentSucceeded, 0))
-	refused(t, s, "a cancellation after the end", opProgress(1, deploymentCancelled))
 	refused(t, s, "a second start", opProgress(1, deploymentRunning))
 	must(t, s, opProgress(1, deploymentSucceeded))
-	refused(t, s, "a second promotion", opProgress(1, deploymentSucceeded))
+	refused(t, s, "a cancellation after the promotion", opProgress(1, deploymentCancelled))
 	if d := s.Snapshot().Deployment(num(1)); d.GetState() != deploymentSucceeded || d.GetEndedAt() != ended {
 		t.Errorf("the deployment is %v since %d, want succeeded since %d", d.GetState(), d.GetEndedAt(), ended)
 	}

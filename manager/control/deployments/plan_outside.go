@@ -22,12 +22,12 @@ func (p *planner) outsideSteps(stack *stack, after *store.Snapshot, files, servi
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(users)) {
-		svc, at, object := users[name], firstFile[name].path, fileNameOf(firstFile[name].GetFile())
+	for _, service := range slices.Sorted(maps.Keys(users)) {
+		svc, at, object := users[service], firstFile[service].path, fileNameOf(firstFile[service].GetFile())
 		c, r, spec := stack.outsideChange(after, svc), rollout.Of(svc), svc.GetSpec()
 		dependsOn, canary := firstUsers(stack.oldVersions(targetOf(p.snap, svc), targetOf(p.snap, svc)), services)
-		step := &plannedStep{path: below(at, "service "+name), trial: c.trial(), DeploymentStep: &modelv1.DeploymentStep{
-			Name: name, Status: &modelv1.StepStatus{Action: c.action(), Changes: c.changes},
+		step := &plannedStep{path: below(at, "service "+service), trial: c.trial(), DeploymentStep: &modelv1.DeploymentStep{
+			Name: service, Status: &modelv1.StepStatus{Action: c.action(), Changes: c.changes},
 			Wanted: &modelv1.DeploymentStep_OutsideUpdate{OutsideUpdate: &modelv1.OutsideUpdate{Service: svc.GetId(), DependsOn: dependsOn}},
 		}}
 		switch {
@@ -36,11 +36,11 @@ func (p *planner) outsideSteps(stack *stack, after *store.Snapshot, files, servi
 				steps = append(steps, step)
 			}
 		case r.Paused || r.Canaries > 0:
-			p.fault(at, `service %s uses %s, and its update waits for an operator; "ctl explain %[1]s" shows how to complete or undo it`, name, object)
+			p.fault(at, `service %s uses %s, and its update waits for an operator; "ctl explain %[1]s" shows how to complete or undo it`, service, object)
 		case servicemode.IsJob(spec) && spec.GetSchedule() == nil:
-			p.warn(at, `job %s keeps an older version of %s, because an update would run the job; "ctl explain %[1]s" shows how to update it`, name, object)
+			p.warn(at, `job %s keeps an older version of %s, because an update would run the job; "ctl explain %[1]s" shows how to update it`, service, object)
 		case canary != "":
-			step.trial, step.Status.State, step.Status.Message = nil, stepPostponed, "service "+name+" is not updated, because "+canary+hasCanary(canary)
+			step.trial, step.Status.State, step.Status.Message = nil, stepPostponed, "service "+service+" is not updated, because "+canary+hasCanary(canary)
 			fallthrough
 		default:
 			steps = append(steps, step)

@@ -146,7 +146,9 @@ func (r *run) lookAt(ctx context.Context, i int, hasChanged bool) {
 		return
 	}
 	next := withState(status, state, "", "")
-	if cause != nil {
+	if errors.As(cause, new(*convergence.RunError)) { // a run by hand would not continue the deployment
+		next = withState(status, state, cause.Error(), `"ctl service logs `+t.Name+`" shows why; the next deployment runs the job again`)
+	} else if cause != nil {
 		next = withState(status, state, cause.Error(), convergence.HintOf(cause, t.Name))
 	}
 	if outcome.Warning != "" && !slices.Contains(next.GetWarnings(), outcome.Warning) {

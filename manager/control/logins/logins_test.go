@@ -59,7 +59,8 @@ func inWorld(t *testing.T, test func(w *world)) {
 			SignCertificate: func(_ context.Context, user id.ID, _ ca.PublicKey, _ []byte) (*controlv1.IssuedUser, error) {
 				return &controlv1.IssuedUser{User: w.Snapshot().User(user)}, nil
 			},
-			Dial: func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) },
+			Revoke: func(context.Context, func(*modelv1.Deployer) bool) error { return nil },
+			Dial:   func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) },
 		})
 		key, _ := ca.NewKey()
 		w.csr, _ = ca.NewCSR(key)

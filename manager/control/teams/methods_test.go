@@ -27,12 +27,18 @@ import (
 
 // serviceSettings are those of the service of each team. TEAM stands for its name.
 const serviceSettings = `template {identity {} secrets {name: "TEAM_key"} configs {name: "TEAM_conf"}
-	container {image: "TEAM" mounts {type: MOUNT_TYPE_VOLUME source: "TEAM_data" target: "/data"}}}`
+	container {image: "TEAM" mounts {type: MOUNT_TYPE_VOLUME source: "TEAM_data" target: "/data" volume_options {key: "pin" value: "false"}}}}`
 
 const (
 	createWeb      = `spec {name: "shop_new"} networks {ref: "shop_back"} ` + serviceSettings
 	createDatabase = `spec {name: "shop_db"} template {container {image: "TEAM" mounts {type: MOUNT_TYPE_CLUSTER source: "TEAM_disk" target: "/data"}}}`
-	updateWeb      = `ref: "shop_web" version: WEB_VERSION spec {name: "shop_web" labels {key: "a" value: "b"}} ` + serviceSettings
+	stackLabel     = `labels {key: "com.docker.stack.namespace" value: "TEAM"}`
+	// wantedStack has an object of each kind, and stackService is a service of an earlier deployment.
+	wantedStack = `stack {name: "shop" prune: true resolve_image: IMAGE_RESOLUTION_NEVER networks {spec {name: "shop_new" ` + stackLabel + `}} networks {spec {name: "shop_back"} external: true}
+		files {kind: FILE_KIND_CONFIG spec {name: "shop_new" ` + stackLabel + `} data: "a"} files {kind: FILE_KIND_SECRET spec {name: "shop_key"} external: true}
+		services {spec {name: "shop_new" ` + stackLabel + `} networks {network: "shop_back"} ` + serviceSettings + `}}`
+	stackService = `name: "TEAM_old" status {state: STEP_STATE_DONE} service {spec {name: "TEAM_old" ` + stackLabel + `} template {container {image: "TEAM"}}}`
+	updateWeb    = `ref: "shop_web" version: WEB_VERSION spec {name: "shop_web" labels {key: "a" value: "b"}} ` + serviceSettings
 )
 
 // openMethods has valid requests of team shop, with "|" between them, for each method that reaches the server of ForTeams.
@@ -42,6 +48,8 @@ var openMethods = map[string]string{
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}} |
 		changes {deploy_file {kind: FILE_KIND_CONFIG ref: "shop_conf" size: 1}}`,
+	"DeployStack": wantedStack, "DiffStack": wantedStack, "RollBackStack": `stack: "shop"`, "CancelDeployment": `stack: "shop" remove_history: true`,
+	"ListDeployments": "", "GetStackHistory": `stack: "shop" | stack: "shop" number: 1`, "AwaitDeployment": `deployment: "shop deployment2"`,
 	"PromoteService":     `ref: "shop_try" revision: 2`,
 	"WatchServiceStatus": `services: "WEB_ID"`,
 	"ListServices":       "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
@@ -70,6 +78,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Seventh}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
 		w.clusterVolume("shop_disk")
@@ -87,7 +96,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 		for i := range methods.Len() {
 			method := methods.Get(i)
 			for _, valid := range w.validRequests(method) {
-				if got, err := beside.call(method, valid); err != nil && !errors.Is(err, errNotCarriedOut) && !errors.Is(err, context.DeadlineExceeded) || strings.Contains(got, "refusals") {
+				if got, err := beside.call(method, valid); err != nil && !errors.Is(err, errNotCarriedOut) && !errors.Is(err, context.DeadlineExceeded) || strings.Contains(got, "refusals") || strings.Contains(got, "plan:{faults") {
 					w.Errorf("%s: the valid request gets %s", method.Name(), got)
 				}
 				for _, req := range append(variants(valid.ProtoReflect(), foreign), valid.ProtoReflect()) {
@@ -141,6 +150,9 @@ func (w *world) populate(team string) {
 	w.must(w.CreateVolume(w.Ctx(), parse(w.T, &controlv1.CreateVolumeRequest{}, `node: "dev02" options {key: "pin" value: "true"} name: "`+team+`_idle"`)))
 	w.must(w.service(w.Server, team+"_web", strings.ReplaceAll(serviceSettings+
 		` networks {ref: "TEAM_back"} networks {ref: "front"} registry_auth {registry: "docker.io" username: "TEAM" password: "TEAM"}`, "TEAM", team)))
+	for _, record := range []string{`id: "TEAM deployment1" number: 1 state: DEPLOYMENT_STATE_SUCCEEDED steps {` + stackService + `}`, `id: "TEAM deployment2" number: 2 state: DEPLOYMENT_STATE_RUNNING`} {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: parse(w.T, &modelv1.Deployment{}, strings.ReplaceAll(`stack: "TEAM" `+record, "TEAM", team))}})
+	}
 	pins := map[string][]byte{}
 	for v := range w.Snapshot().Volumes() {
 		pins[v.GetName()] = v.GetId()
@@ -165,6 +177,9 @@ func foreignValues(bank *store.Snapshot) (values []protoreflect.Value) {
 		if strings.HasPrefix(c.GetKey(), "bank") {
 			ids[swarmtest.ID(c.GetOwner())] = true
 		}
+	}
+	for d := range bank.Deployments() {
+		ids[swarmtest.ID(d.GetId())] = true
 	}
 	for t := range bank.Tasks() {
 		ids[t.ID] = true
