@@ -35,6 +35,12 @@ var (
 	outageCount = flag.Uint64("outage-count", inTier(2, 12), "number of seeds")
 )
 
+// stackFrom and stackCount select the random histories of a stack.
+var (
+	stackFrom  = flag.Uint64("stack-from", 1, "first seed of the random deployments")
+	stackCount = flag.Uint64("stack-count", inTier(3, 50), "number of seeds")
+)
+
 func chaosSeeds() []uint64 {
 	var out []uint64
 	for i := range *chaosCount {
