@@ -71,6 +71,9 @@ func printSwarm(s *iostreams.Streams, format string, swarm *state.Swarm, disk []
 	for _, s := range swarm.Troubled() {
 		resp.Findings = append(resp.Findings, s.Findings...)
 	}
+	for _, d := range summary.NotableDeployments(swarm) {
+		resp.Findings = append(resp.Findings, summary.DeploymentFinding(swarm, d))
+	}
 	e := newExplanation(resp)
 	e.Summary = []string{lines.First, lines.Second}
 	return formatter.One(s.Out, format, e)

@@ -15,6 +15,11 @@ func DeploymentState(d *controlv1.DeploymentView) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(d.GetState().String(), "DEPLOYMENT_STATE_"), "_", " "))
 }
 
+// ShowsEmptyStack reports whether the newest deployment of a stack keeps the stack in the lists although it has no service.
+func ShowsEmptyStack(d *controlv1.DeploymentView) bool {
+	return d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING || d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_FAILED
+}
+
 // StepState returns the state of a step in a word.
 func StepState(s *modelv1.StepStatus) string {
 	if s.GetState() == modelv1.StepState_STEP_STATE_UNSPECIFIED {

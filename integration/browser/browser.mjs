@@ -52,6 +52,7 @@ export const pages = [
   ['overview-no-leader', 'no-leader', '/'], ['overview-no-answer', 'no-answer', '/'], ['overview-empty', 'empty', '/'],
   ['overview-large', 'large', '/'], ['teams', 'member', '/teams'], ['nodes-member', 'member', '/nodes'],
   ['nodes-storage', 'storage', '/nodes'],
+  ['overview-deploying', 'deploying', '/'], ['stack-deploying', 'deploying', '/stacks/shop'], ['deployment', 'deploying', '/stacks/shop/3'],
   ['security', 'weak', '/security'], ['overview-out-of-contact', 'out-of-contact', '/'],
 ];
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -168,7 +169,39 @@ func checkSwarm(ctx context.Context, api controlv1.ControlClient, req view.Reque
 	return d, nil
 }
 
-func stackDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {
+// readHistory asks the leader for the deployments of a stack, or for the one with req.Number. Without an answer, the last one stays.
+func readHistory(ctx context.Context, api controlv1.ControlClient, req view.Request) view.History {
+	last := req.Details.History
+	if req.Swarm.Contact != state.Live { // the call would wait for a leader
+		return last
+	}
+	resp, err := api.GetStackHistory(ctx, &controlv1.GetStackHistoryRequest{Stack: req.Ref, Number: req.Number})
+	switch {
+	case err == nil:
+		return view.History{Deployments: resp.GetDeployments(), IsRead: true}
+	case ctx.Err() != nil, last.IsRead && conn.Retryable(err):
+		return last
+	}
+	return view.History{Err: err}
+}
+
+// historyVersion changes when a deployment of a stack begins or ends, and when the leader is back.
+func historyVersion(req view.Request) string {
+	d := req.Swarm.Deployment(req.Ref)
+	return fmt.Sprint(d.GetId(), d.GetState(), req.Swarm.Contact)
+}
+
+func deploymentDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	if req.Number != 0 {
+		d.History = readHistory(ctx, api, req)
+	}
+	return d
+}
+
+func stackDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	var asking sync.WaitGroup
+	var history view.History
+	asking.Go(func() { history = readHistory(ctx, api, req) })
 	d.ClusterVolumes = clusterVolumes(ctx, api, nil)
 	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
 		return api.ListSecrets(ctx, &controlv1.ListSecretsRequest{Page: page})
@@ -183,5 +216,7 @@ func stackDetails(ctx context.Context, api controlv1.ControlClient, _ view.Reque
 	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
 		return api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Page: page, Sizes: true})
 	}, func(resp *controlv1.ListVolumesResponse) { d.Volumes = append(d.Volumes, resp.GetVolumes()...) })
+	asking.Wait()
+	d.History = history
 	return d
 }

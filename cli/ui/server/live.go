@@ -56,7 +56,7 @@ func (s *Server) live(w http.ResponseWriter, r *http.Request, req view.Request, 
 
 // keepDetails repeats the calls of a route. If the last answers are not complete, it begins at once.
 func (s *Server) keepDetails(ctx context.Context, rt route, req view.Request, latest *atomic.Pointer[view.Details], complete bool) {
-	for ; !complete || wait.Sleep(ctx, rt.interval); complete = true {
+	for ; !complete || s.awaitOutdated(ctx, rt, req); complete = true {
 		var err error
 		if req.Swarm, err = s.Watcher.Next(ctx, nil); err != nil {
 			return
@@ -65,6 +65,21 @@ func (s *Server) keepDetails(ctx context.Context, rt route, req view.Request, la
 		limited, stop := context.WithTimeout(ctx, detailsTime)
 		latest.Store(new(s.details(limited, rt, req)))
 		stop()
+	}
+}
+
+// awaitOutdated waits until the details that were read for req must be read again. It returns false if ctx ends.
+func (s *Server) awaitOutdated(ctx context.Context, rt route, req view.Request) bool {
+	if rt.version == nil {
+		return wait.Sleep(ctx, rt.interval)
+	}
+	limited, stop := context.WithTimeout(ctx, rt.interval)
+	defer stop()
+	for read := rt.version(req); ; {
+		var err error
+		if req.Swarm, err = s.Watcher.Next(limited, req.Swarm); err != nil || rt.version(req) != read {
+			return ctx.Err() == nil
+		}
 	}
 }
 

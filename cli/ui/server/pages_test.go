@@ -40,6 +40,7 @@ var goldenPages = map[string]map[string]string{
 	"member":    {"teams": "/teams", "node": "/nodes/w06"},
 	"weak":      {"security": "/security"},
 	"storage":   {"service": "/services/shop_orders-db", "stack": "/stacks/shop", "node": "/nodes/w09", "nodes": "/nodes"},
+	"deploying": {"overview": "/", "stack": "/stacks/shop", "deployment": "/stacks/shop/3", "empty-stack": "/stacks/blog"},
 	"large":     {"overview": "/"},
 }
 
@@ -85,7 +86,7 @@ func TestThePageBeginsWithTheLinesOfExplain(t *testing.T) {
 // views has a path for each route.
 func views(stack, service, node string) []string {
 	return []string{
-		"/", "/services", "/services/" + service, "/stacks/" + stack, "/nodes", "/nodes/" + node, "/network", "/logs", "/logs?in=" + stack, "/logs?q=e&in=" + stack,
+		"/", "/services", "/services/" + service, "/stacks/" + stack, "/stacks/" + stack + "/3", "/nodes", "/nodes/" + node, "/network", "/logs", "/logs?in=" + stack, "/logs?q=e&in=" + stack,
 		"/teams", "/security", "/events", "/find?q=e", "/services/" + service + "/scale", "/nodes/" + node + "/drain", "/balance",
 	}
 }

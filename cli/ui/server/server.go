@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -44,6 +45,8 @@ type route struct {
 	// details can be nil. An open tab calls it again after each interval.
 	details  func(context.Context, controlv1.ControlClient, view.Request) view.Details
 	interval time.Duration
+	// version can be nil. An open tab also calls details when the result of version changes.
+	version func(view.Request) string
 	// scope is nil if the view has no log lines. patience is how long its page waits for them.
 	scope    func(view.Request) view.LogScope
 	patience time.Duration
@@ -53,18 +56,19 @@ type route struct {
 const detailsPatience = 700 * time.Millisecond
 
 var routes = map[string]route{
-	"/{$}":            {page: view.Overview},
-	"/services":       {page: view.Services},
-	"/services/{ref}": {page: view.Service, details: serviceDetails, interval: 5 * time.Second, scope: view.ServiceScope, patience: detailsPatience},
-	"/stacks/{ref}":   {page: view.Stack, details: stackDetails, interval: time.Minute},
-	"/nodes":          {page: view.Nodes, details: nodesDetails, interval: 10 * time.Second},
-	"/nodes/{ref}":    {page: view.Node, details: nodeDetails, interval: 5 * time.Second},
-	"/network":        {page: view.Network, details: networkDetails, interval: 30 * time.Second},
-	"/teams":          {page: view.Teams, details: teamDetails, interval: 5 * time.Second},
-	"/security":       {page: view.Security, details: securityDetails, interval: 10 * time.Second},
-	"/logs":           {page: view.Logs, scope: view.LogsScope, patience: 20 * time.Second},
-	"/events":         {page: view.Events},
-	"/find":           {page: view.Find},
+	"/{$}":                   {page: view.Overview},
+	"/services":              {page: view.Services},
+	"/services/{ref}":        {page: view.Service, details: serviceDetails, interval: 5 * time.Second, scope: view.ServiceScope, patience: detailsPatience},
+	"/stacks/{ref}":          {page: view.Stack, details: stackDetails, interval: time.Minute, version: historyVersion},
+	"/stacks/{ref}/{number}": {page: view.Deployment, details: deploymentDetails, interval: 5 * time.Second},
+	"/nodes":                 {page: view.Nodes, details: nodesDetails, interval: 10 * time.Second},
+	"/nodes/{ref}":           {page: view.Node, details: nodeDetails, interval: 5 * time.Second},
+	"/network":               {page: view.Network, details: networkDetails, interval: 30 * time.Second},
+	"/teams":                 {page: view.Teams, details: teamDetails, interval: 5 * time.Second},
+	"/security":              {page: view.Security, details: securityDetails, interval: 10 * time.Second},
+	"/logs":                  {page: view.Logs, scope: view.LogsScope, patience: 20 * time.Second},
+	"/events":                {page: view.Events},
+	"/find":                  {page: view.Find},
 }
 
 // New returns a server.
@@ -104,9 +108,17 @@ func (s *Server) handle(pattern string, h handler) {
 	s.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		defer s.Watcher.View()()
 		if swarm, err := s.Watcher.Next(r.Context(), nil); err == nil { // else the browser has left
-			h(w, r, view.Request{Swarm: swarm, Viewer: s.Viewer, Ref: r.PathValue("ref"), Query: r.URL.Query()})
+			h(w, r, view.Request{Swarm: swarm, Viewer: s.Viewer, Ref: r.PathValue("ref"), Number: numberIn(r), Query: r.URL.Query()})
 		}
 	})
+}
+
+// numberIn returns the number in the path of a request, or 0 if there is none.
+func numberIn(r *http.Request) uint64 {
+	if n, err := strconv.ParseUint(r.PathValue("number"), 10, 64); err == nil {
+		return n
+	}
+	return 0
 }
 
 func (s *Server) page(w http.ResponseWriter, r *http.Request, req view.Request, rt route) {

@@ -52,6 +52,7 @@ func Read(ctx context.Context, managers Managers) (*Swarm, error) {
 		stored, _ := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}) // without them, the events must do
 		f.nodeFailures = stored.GetFailures()
 	}
+	f.deployments = readDeployments(ctx, api, &f)
 	f.findings = readFindings(ctx, api, newSwarm(&f))
 	return newSwarm(&f), nil
 }

@@ -26,6 +26,10 @@ const (
 	pullsPause   = 2 * time.Second
 	// failuresPause is the pause between two lists of the failures of nodes.
 	failuresPause = 5 * time.Second
+	// deploymentsPause is the pause between two lists of deployments, which have no events. deploymentsPausePerCall is added for each
+	// question to the leader.
+	deploymentsPause        = 2 * time.Second
+	deploymentsPausePerCall = 200 * time.Millisecond
 	// listTime limits a read of the lists.
 	listTime = 30 * time.Second
 	// listPatience is how long the lists count as current while each read of them fails.
@@ -130,7 +134,7 @@ func (s *session) follow(ctx context.Context, m conn.Manager) (leave func()) {
 		}
 	})
 	var loops sync.WaitGroup
-	for _, loop := range []func(context.Context, controlv1.ControlClient){s.keepLists, s.keepEvents, s.readUsage, s.keepUsage, s.keepFindings, s.keepPulls, s.keepFailures} {
+	for _, loop := range []func(context.Context, controlv1.ControlClient){s.keepLists, s.keepEvents, s.readUsage, s.keepUsage, s.keepFindings, s.keepPulls, s.keepFailures, s.keepDeployments} {
 		loops.Go(func() { loop(ctx, m.API) })
 	}
 	return func() { cancel(); loops.Wait() }
@@ -174,6 +178,12 @@ func (s *session) refresh(ctx context.Context, api controlv1.ControlClient, befo
 	limited, stop := context.WithTimeout(ctx, listTime)
 	defer stop()
 	next, read, err := before.refreshed(limited, api, c)
+	if err == nil && before.cluster == nil { // the first page must not say that nothing is being changed
+		f := s.snapshot()
+		f.lists = next
+		first := readDeployments(limited, api, f)
+		s.update(func(f *facts) { f.deployments = first })
+	}
 	if ctx.Err() != nil {
 		return 0
 	}
@@ -270,5 +280,20 @@ func (s *session) keepFailures(ctx context.Context, api controlv1.ControlClient)
 		if resp, err := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}); err == nil { // otherwise the events must do
 			s.update(func(f *facts) { f.nodeFailures = resp.GetFailures() })
 		}
+	}
+}
+
+func (s *session) keepDeployments(ctx context.Context, api controlv1.ControlClient) {
+	for more := time.Duration(0); wait.Sleep(ctx, deploymentsPause+more); {
+		f := s.snapshot()
+		if f.cluster == nil {
+			continue // refresh reads the first ones
+		}
+		next := readDeployments(ctx, api, f)
+		if ctx.Err() != nil {
+			return
+		}
+		s.update(func(f *facts) { f.deployments = next })
+		more = time.Duration(next.leaderCalls)*deploymentsPausePerCall + time.Duration(len(next.newest))*listPausePerTask
 	}
 }

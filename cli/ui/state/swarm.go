@@ -76,6 +76,10 @@ type Swarm struct {
 	Services []*Service
 	Stacks   []*Stack
 	Networks []*modelv1.Network
+	// Deployments has the newest deployment of each stack, by the name of the stack. Only those that have failed or were cancelled can
+	// have their steps. DeploymentsUnknown is true if the list can be incomplete or out of date.
+	Deployments        []*controlv1.DeploymentView
+	DeploymentsUnknown bool
 	// Teams are sorted by name. Their use can be as old as listsPause.
 	Teams []*controlv1.TeamView
 	// InTeams is true for the user of teams. The Swarm then has only their objects, and no faults or events of nodes.
@@ -96,6 +100,8 @@ type Stack struct {
 	// Name is empty for the services that belong to no stack.
 	Name     string
 	Services []*Service
+	// Deployment is the newest one, or nil.
+	Deployment *controlv1.DeploymentView
 }
 
 // Usage is what containers use.
@@ -118,6 +124,7 @@ type facts struct {
 	inTeams   bool
 	blackouts []blackout
 	lists
+	deployments  deployments
 	events       []Event
 	eventsSince  int64
 	nodeFailures []*modelv1.NodeFailure
@@ -141,6 +148,7 @@ func newSwarm(f *facts) *Swarm {
 	s.addNodes(f)
 	s.addServices(f)
 	s.addStacks()
+	s.addDeployments(f)
 	s.addRefusedPorts(f)
 	return s
 }

@@ -51,7 +51,7 @@ type Lines struct {
 // Swarm returns the first two lines about a swarm.
 func Swarm(s *state.Swarm) Lines {
 	l := withUnreachableTasks(withCriticalFault(worst(s), s), s)
-	return withRotation(withUnheldAddresses(withRefusedPorts(l, s), s), s)
+	return withRotation(withDeployments(withUnheldAddresses(withRefusedPorts(l, s), s), s), s)
 }
 
 // withRefusedPorts puts a port first at which a floating address refuses its clients.
@@ -111,6 +111,8 @@ func worst(s *state.Swarm) Lines {
 		return lostNodes(s, missed, len(troubled))
 	case slices.ContainsFunc(troubled, func(svc *state.Service) bool { return !svc.ServesWhilePaused() }):
 		return troubledServices(s, troubled)
+	case len(s.Services) == 0 && len(NotableDeployments(s)) > 0:
+		return Lines{First: "No services yet.", Second: nodeFaults(s)}
 	case len(s.Services) == 0:
 		return Lines{First: "No services yet.", Second: sentences(nodeFaults(s), "Create one: "+FirstCommand(s))}
 	}
@@ -301,8 +303,8 @@ func running(s *state.Swarm) Lines {
 	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
 		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
 	}
-	if l.Second = sentences(pausedUpdates(s), restarted(s), leftOut(s), nodeFaults(s), changes(s)); l.Second == "" {
-		l.Second = sentences("Nothing is being changed.", lastFailure(s))
+	if l.Second = sentences(pausedUpdates(s), restarted(s), leftOut(s), nodeFaults(s), changes(s)); l.Second == "" && len(NotableDeployments(s)) == 0 {
+		l.Second = sentences(noChange(s), lastFailure(s))
 	}
 	return l
 }

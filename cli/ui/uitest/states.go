@@ -13,11 +13,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// States has a swarm for each state that the first page knows, for three extremes, for teams, for weaknesses, and for cluster volumes.
+// States has a swarm for each state that the first page knows, for three extremes, for teams, for weaknesses, for cluster volumes, and for deployments.
 var States = map[string]func() *Swarm{
 	"empty": func() *Swarm { return New(1, 0) }, "healthy": Healthy, "clock": Clock, "failing": Failing, "silent": Silent, "down": Down,
 	"no-leader": NoLeader, "no-answer": NoAnswer, "large": Large, "long-names": LongNames, "teams": Teams, "member": Member,
 	"weak": Weak, "storage": Storage, "crowded": Crowded, "leaderless": Leaderless, "out-of-contact": OutOfContact, "removed-user": RemovedUser,
+	"deploying": Deploying,
 }
 
 // Healthy returns a web shop on 12 nodes, after a quiet day.

@@ -41,6 +41,9 @@ type Swarm struct {
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
 	Teams    []*controlv1.TeamView
+	// Deployments are sorted by stack and number. DeploymentsErr is the error of the calls for them, as of a manager with version 0.4.
+	Deployments    []*controlv1.DeploymentView
+	DeploymentsErr error
 	// ClusterVolumes are the answer of ListClusterVolumes.
 	ClusterVolumes []*controlv1.ClusterVolumeView
 	// Checks, Accounts and Tokens are the answers of CheckSwarm, ListUsers and ListTokens.

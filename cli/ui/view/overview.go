@@ -15,13 +15,14 @@ import (
 
 type overview struct {
 	// Unread is true if no manager has ever answered.
-	Unread   bool
-	Facts    []fact
-	Ways     []way
-	Recovery *recoveryChart
-	Table    serviceTable
-	Comb     template.HTML
-	Nodes    []nodeRow
+	Unread      bool
+	Facts       []fact
+	Ways        []way
+	Recovery    *recoveryChart
+	Deployments deploymentNotes
+	Table       serviceTable
+	Comb        template.HTML
+	Nodes       []nodeRow
 	// NodesNote says which nodes have a row, if not all do.
 	NodesNote string
 	Timeline  timeline
@@ -47,7 +48,7 @@ func Overview(r Request) *Page {
 	s := r.Swarm
 	lines, entries := summary.Swarm(s), summary.History(s.Events)
 	body := overview{
-		Unread: len(s.Nodes) == 0, Facts: facts(s), Ways: ways(s), Table: overviewTable(s), Command: r.command("ctl explain"),
+		Unread: len(s.Nodes) == 0, Facts: facts(s), Ways: ways(s), Deployments: newDeploymentNotes(s), Table: overviewTable(s), Command: r.command("ctl explain"),
 		Timeline: swarmTimeline(s, entries, maxOverviewLanes), Events: recentRows(s, atMost(entries, maxRecent)),
 	}
 	body.Comb, body.Nodes, body.NodesNote = overviewNodes(s)

@@ -124,6 +124,7 @@ func newGroup(s *state.Swarm, stack *state.Stack) group {
 	switch g.Note = summary.Count(tasks, "task"); {
 	case stack.Name != "":
 		g.Stack = link{Text: stack.Name, Path: stackPath(stack.Name)}
+		g.Note += deploymentSuffix(stack)
 	case len(s.Stacks) > 1:
 		g.Stack = link{Text: stackName("")}
 	}
@@ -189,7 +190,10 @@ func stackRow(s *state.Swarm, stack *state.Stack) serviceRow {
 		row.Cells, usage = append(row.Cells, cellsOf(s)...), usage.Plus(s.Usage)
 		up, wanted, changed = up+s.Up(), wanted+s.Needed(), max(changed, s.GetService().GetMeta().GetUpdatedAt())
 	}
-	row.Note, row.Count = summary.Count(len(stack.Services), "service"), fraction(up, wanted)
+	row.Note, row.Count = summary.Count(len(stack.Services), "service")+deploymentSuffix(stack), fraction(up, wanted)
+	if d := stack.Deployment; summary.IsNotable(d) && urgencyOf(row.Icon) == quiet {
+		row.Icon = deploymentIcon(d)
+	}
 	row.CPUs, row.Memory, row.Changed = cpus(usage, 1), summary.Bytes(usage.Memory), summary.Age(s.Since(changed))
 	return row
 }
@@ -260,7 +264,8 @@ func cpus(u state.Usage, decimals int) string {
 func Services(r Request) *Page {
 	h := head{Path: []link{{Text: "Services", Path: "/"}}, First: "All services", Second: summary.Stack(&state.Stack{Services: r.Swarm.Services})}
 	return r.page("all-services", "/", "All services", h, struct {
-		Table   serviceTable
-		Command string
-	}{pagedTable(r, r.Swarm.Services), r.command("ctl service ls")})
+		Deployments deploymentNotes
+		Table       serviceTable
+		Command     string
+	}{newDeploymentNotes(r.Swarm), pagedTable(r, r.Swarm.Services), r.command("ctl service ls")})
 }

@@ -16,6 +16,7 @@ import (
 
 type stackPage struct {
 	Table    serviceTable
+	History  historyTable
 	Reach    reach
 	Files    []item
 	Timeline timeline
@@ -31,11 +32,14 @@ type item struct {
 // Stack is the page of a stack.
 func Stack(r Request) *Page {
 	s, stack := r.Swarm, r.Swarm.Stack(r.Ref)
+	if d := s.Deployment(r.Ref); stack == nil && d != nil {
+		stack = &state.Stack{Name: r.Ref, Deployment: d}
+	}
 	if stack == nil {
 		return NotFound(r, "stack "+r.Ref)
 	}
 	body := stackPage{
-		Table: pagedTable(r, stack.Services), Reach: newReach(s, stack.Services),
+		Table: pagedTable(r, stack.Services), History: newHistoryTable(r, stack), Reach: newReach(s, stack.Services),
 		Files:    shortened(slices.Concat(clusterVolumes(stack, r.Details), volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots, moreItems),
 		Timeline: stackTimeline(s, stack), Command: r.command("ctl stack services " + stack.Name),
 	}
@@ -43,7 +47,7 @@ func Stack(r Request) *Page {
 		body.Table.Groups[i].Stack = link{}
 	}
 	return r.page("stack", "/", stack.Name, head{
-		Path: []link{{Text: "Services", Path: "/"}}, First: stack.Name, Second: summary.Stack(stack),
+		Path: []link{{Text: "Services", Path: "/"}}, First: stack.Name, Second: summary.StackWithDeployment(s, stack),
 		Actions: []link{{Text: "Logs", Path: "/logs?" + url.Values{"in": {stack.Name}}.Encode()}},
 	}, body)
 }

@@ -50,7 +50,9 @@ type Request struct {
 	Swarm  *state.Swarm
 	Viewer Viewer
 	// Ref is the name of the service, stack or node in the path.
-	Ref     string
+	Ref string
+	// Number is that of the deployment in the path, or 0.
+	Number  uint64
 	Query   url.Values
 	Details Details
 	// Output contains the log lines, for the pages that show some.
@@ -72,6 +74,7 @@ type Details struct {
 	Security SecurityDetails
 	// ClusterVolumes has those of the node on its page, and otherwise all.
 	ClusterVolumes []*controlv1.ClusterVolumeView
+	History        History
 	// Err is the error of the call that the user has asked for.
 	Err error
 }
