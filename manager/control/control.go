@@ -180,7 +180,8 @@ func newServer(cfg Config, engine *deployments.Engine) *Server {
 	s.clusterVolumeServer = clustervolumes.New(clustervolumes.Config{DB: cfg.DB, FindSecret: secrets.find})
 	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer,
 		Revoke: engine.Revoke})
-	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
+	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus,
+		Deployments: engine.NewestRecords})
 	s.deploymentServer = deployments.NewServer(engine, forDeployments{s})
 	return s
 }

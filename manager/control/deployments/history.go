@@ -149,13 +149,21 @@ func (s *Server) ListDeployments(context.Context, *controlv1.ListDeploymentsRequ
 
 // Newest returns the newest deployment of each stack in a snapshot, without its steps.
 func (e *Engine) Newest(snap *store.Snapshot) (views []*controlv1.DeploymentView) {
+	for _, d := range e.NewestRecords(snap) {
+		views = append(views, headOf(d))
+	}
+	return views
+}
+
+// NewestRecords is Newest with the whole records. They have settings and credentials, so the caller must not send them to a client.
+func (e *Engine) NewestRecords(snap *store.Snapshot) (newest []*modelv1.Deployment) {
 	all := e.records.all(snap)
 	for i, d := range all {
 		if i == len(all)-1 || all[i+1].GetStack() != d.GetStack() {
-			views = append(views, headOf(d))
+			newest = append(newest, d)
 		}
 	}
-	return views
+	return newest
 }
 
 // GetStackHistory returns the deployments of a stack.

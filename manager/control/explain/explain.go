@@ -51,6 +51,8 @@ type Config struct {
 	Nodes *nodes.Server
 	// ManagerStatus returns the state of a node as a member of the raft group, or nil if it is none.
 	ManagerStatus func(snap *store.Snapshot, node id.ID) *controlv1.ManagerStatus
+	// Deployments returns the newest deployment of each stack. Below feature level 7, only the leader knows them.
+	Deployments func(snap *store.Snapshot) []*modelv1.Deployment
 }
 
 // A Server serves the method Explain of the control API. It has no state of its own.
@@ -69,6 +71,9 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		return explainClusterVolume(snap, v), nil
 	}
 	svc, t, n, err := s.explained(ctx, snap, msg.GetRef())
+	if errdefs.IsNotFound(err) {
+		return nil, cmp.Or(uncreatedService(s.cfg.Deployments(snap), msg.GetRef()), err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +90,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		live := liveTasks(snap, id.Of(svc.GetId()))
 		s.askNodes(ctx, e, unsettledTasks(snap, id.Of(svc.GetId())), tasks, live, nodesToCheck(snap, svc, tasks))
 		e.service(svc, tasks)
+		e.openChanges(s.cfg.Deployments(snap), svc)
 		e.shortages(live)
 		s.explainCommits(ctx, e)
 	case t != nil:
