@@ -11,7 +11,7 @@ func deployShopAndOther(s shop) {
 	s.write("shop.yml", "services: {web: {"+onDev03+", secrets: [key], configs: [page]}, db: {"+onDev03+"}}\nsecrets: {key: {file: ./key}}\nconfigs: {page: {content: hello}}")
 	check(s.T, s.run("deploy", "shop"), 0, "")
 	s.write("shop.yml", "services: {web: {image: nginx}}")
-	check(s.T, s.run("deploy", "-d", "other"), 0, "")
+	check(s.T, s.run("deploy", "other"), 0, "")
 	s.Ctl("service create -d --name ping alpine")
 }
 
