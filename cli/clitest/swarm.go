@@ -63,6 +63,8 @@ type Swarm struct {
 	// ctx ends with the test, which then waits for running.
 	ctx     context.Context //nolint:containedctx // the goroutines of a swarm live as long as its test
 	running sync.WaitGroup
+	// stopDeployments ends the engine of deployments, and waits for it.
+	stopDeployments func()
 
 	server
 	interceptor
@@ -126,14 +128,31 @@ func start(t *testing.T, cfg Config, stepTime time.Duration) *Swarm {
 	s.every(5, s.stepMembers)
 
 	loop := reconcile.New(reconcile.Config{DB: s.DB, Store: s.Store, Log: discard})
-	s.running.Go(func() { _ = loop.Run(s.ctx) })                         // it ends with the test
-	s.running.Go(func() { _ = s.Server.RunDeployments(s.ctx, discard) }) // it ends with the test
+	s.running.Go(func() { _ = loop.Run(s.ctx) }) // it ends with the test
+	s.startDeployments()
 	s.every(1, func(context.Context) error { s.stepTasks(); return nil })
 	s.every(2, s.confirmPorts)
 	s.every(10, func(ctx context.Context) error { return control.RotateSecrets(ctx, s.DB, discard) })
 	s.every(10, func(ctx context.Context) error { return control.RotateConfigs(ctx, s.DB, discard) })
 	s.every(10, func(ctx context.Context) error { return networks.Step(ctx, s.DB) })
 	return s
+}
+
+func (s *Swarm) startDeployments() {
+	ctx, stop := context.WithCancel(s.ctx)
+	ended := make(chan struct{})
+	s.stopDeployments = func() { stop(); <-ended }
+	s.running.Go(func() {
+		defer close(ended)
+		_ = s.Server.RunDeployments(ctx, discard) // it returns nil
+	})
+}
+
+// RestartDeployments does to the deployments of stacks what a change of the leader does. Nobody carries them out during the pause.
+func (s *Swarm) RestartDeployments(pause time.Duration) {
+	s.stopDeployments()
+	wait.Sleep(s.ctx, pause)
+	s.startDeployments()
 }
 
 // every repeats a step of the leader or of the nodes after the given number of steps of a task, until the test ends.
