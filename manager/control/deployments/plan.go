@@ -152,6 +152,9 @@ func (p *planner) planService(ctx context.Context, stack *stack, after *store.Sn
 	}
 	c := stack.changeOf(ctx, after, old, s)
 	step.trial, step.Status = c.trial(), &modelv1.StepStatus{Action: c.action(), Changes: c.changes, Canaries: c.canaries}
+	if stack.runsNoJob && c.update != nil {
+		p.checkPasswords(after, old, c.update, s.GetPath())
+	}
 	if len(c.keptLimits) > 0 {
 		portspec.LimitsOf(c.keptLimits).Keep(portspec.All(s.GetSpec(), s.GetTemplate())) // a rollback must know them after the port is closed
 		p.warn(below(s.GetPath(), portsKey), "%s", portspec.KeptWarning(c.keptLimits, "x-skep: {from: all}"))

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -131,6 +132,18 @@ func (o *order) addFile(snap *store.Snapshot, step *modelv1.DeploymentStep) {
 	}
 	f.External, f.FirstData = len(f.GetData()) == 0, modelv1.FirstData_FIRST_DATA_UNSPECIFIED // new random data would lock its users out
 	o.stack.Files = append(o.stack.Files, f)
+}
+
+// checkPasswords adds a fault if the update of a rollback needs the password of a volume that the service does not have any more.
+// The history has no password, and the dry run of an update accepts any.
+func (p *planner) checkPasswords(snap *store.Snapshot, old *modelv1.Service, update *controlv1.UpdateServiceRequest, at []string) {
+	isHidden := func(m *modelv1.Mount) bool { return volumespec.HasHiddenPassword(m.GetVolumeOptions()) }
+	if !slices.ContainsFunc(update.GetTemplate().GetContainer().GetMounts(), isHidden) {
+		return
+	}
+	if _, _, err := p.control.SettingsAfter(snap, id.Of(old.GetId()), update); err != nil {
+		p.fault(at, "%v; deploy the earlier files", err)
+	}
 }
 
 // keepClients gives each port of s the clients that it has now or, if it is closed, had last. So a rollback never opens a port to
