@@ -21,7 +21,7 @@ func TestEachUseOfAFileOrVariableCounts(t *testing.T) {
 	}{
 		"variable":         {func(in *inputs) int { value, _ := in.lookupEnv("A"); return len(value) }, 32, "more than 32 MiB"},
 		"environment file": {func(in *inputs) int { env, _ := in.envFile(path, true); return len(env) }, 32, "more than 32 MiB"},
-		"secret":           {func(in *inputs) int { data, _ := in.data(path); return len(data) }, 256, "more than 256 MiB"},
+		"secret":           {func(in *inputs) int { data, _ := in.data(path); return len(data) }, 15, "more than 15 MiB"},
 	} {
 		in := &inputs{lookup: func(string) (string, bool) { return text, true }}
 		for i := range tt.uses {

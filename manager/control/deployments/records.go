@@ -11,6 +11,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
@@ -95,7 +96,9 @@ var errEnded = errors.New("the deployment has ended")
 
 // change makes the edit that decide returns for the present state. decide can run several times.
 func (r *records) change(ctx context.Context, db *store.DB, decide func(*store.Snapshot) (edit, error)) error {
-	if snap := db.Snapshot(); !storesDeployments(snap) {
+	if snap := db.Snapshot(); snap.FeatureLevel() < featurelevel.Floor {
+		return rpc.RefuseBelowFloor(snap.FeatureLevel())
+	} else if !storesDeployments(snap) {
 		return r.changeMemory(snap, func() (edit, error) { return decide(snap) })
 	}
 	var e edit

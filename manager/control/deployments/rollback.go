@@ -44,6 +44,9 @@ func rollbackTarget(history []*modelv1.Deployment, stack string, number uint64) 
 	refuse := func(format string, args ...any) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "roll back stack %s: %s", stack, fmt.Sprintf(format, args...)), "ctl stack history "+stack)
 	}
+	if last := len(history) - 1; number == 0 && last >= 0 && !isComplete(history[last]) {
+		number = history[last].GetRollbackTo() // the user tries a rollback again, and does not want the version that it was to replace
+	}
 	if number != 0 {
 		d, err := numbered(history, stack, number)
 		if err == nil && !isComplete(d) {

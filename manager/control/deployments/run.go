@@ -57,7 +57,7 @@ type run struct {
 	snap     *store.Snapshot
 	snapAt   time.Time
 	statusOf func(id.ID) *controlv1.WatchServiceStatusResponse
-	// progressAt is the last time at which a step or a service has come closer to its goal.
+	// progressAt is the time from which stallTime counts.
 	progressAt time.Time
 	// mostDone has the highest number of slots of each step that have reached the goal, so that a crash loop is no progress.
 	mostDone map[int]uint64
@@ -182,9 +182,17 @@ func (r *run) set(i int, status *modelv1.StepStatus) {
 		return
 	}
 	if isPending(old) && !isPending(status) {
-		r.turn, status.Turn, r.progressAt = r.turn+1, r.turn+1, time.Now()
+		r.turn, status.Turn = r.turn+1, r.turn+1
+		r.progress(0)
 	}
 	r.statuses[i], r.unsaved[i] = status, true
+}
+
+// progress records that a step or a service has come closer to its goal, and then needs a pause.
+func (r *run) progress(pause time.Duration) {
+	if at := time.Now().Add(pause); at.After(r.progressAt) {
+		r.progressAt = at
+	}
 }
 
 func (r *run) unsavedSteps() (all []*modelv1.StepProgress) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -170,7 +169,7 @@ func (r *run) awaitsRun(ctx context.Context, snap *store.Snapshot, i int, job *m
 		return false
 	}
 	if status.GetRunning() > 0 {
-		r.progressAt = time.Now()
+		r.progress(0)
 	}
 	r.set(i, withState(r.statuses[i], stepWaiting,
 		fmt.Sprintf("job %s is still running; the deployment waits for the end of run %d, or for: ctl service rm %[1]s", job.GetSpec().GetName(), last.GetNumber()), ""))

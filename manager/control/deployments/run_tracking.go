@@ -124,7 +124,9 @@ func (r *run) lookAt(ctx context.Context, i int, hasChanged bool) {
 		}
 		t.Observe(r.statusOf(id.Of(status.GetObject())), now)
 		if report := t.Report(); report.Done > r.mostDone[i] || servicemode.IsJob(report.Service.GetSpec()) && isWorking(report) {
-			r.mostDone[i], r.progressAt = max(r.mostDone[i], report.Done), now
+			policy := rollout.Of(report.Service).Policy // the next progress is not due before these waits
+			r.mostDone[i] = max(r.mostDone[i], report.Done)
+			r.progress(time.Duration(policy.GetMonitor()) + time.Duration(policy.GetDelay()))
 		}
 	}
 	t.Settle(now)
