@@ -71,6 +71,10 @@ func prepareExample(s *clitest.Swarm, command string) {
 		s.PowerOff(4)
 	case command == "service create" || command == "secret rotate":
 		s.Ctl("secret create db-password password.txt")
+	case command == "stack rollback":
+		for _, tag := range []string{"1", "2"} {
+			s.Ctl(s.Deploy("web: {image: 'app:"+tag+"'}") + "hop")
+		}
 	case command == "service rollback":
 		s.Ctl("service create --detach --name web nginx:1.26")
 		s.Ctl("service update --detach --image nginx:1.27 web")

@@ -20,6 +20,9 @@ import (
 
 // setCanaries gives the update the number of canaries in the request. Without one, the number is as package orchestrate has left it.
 func (a *admission) setCanaries() error {
+	if a.stack.GetRollback() && rollout.Of(a.svc).Canaries > 0 {
+		orchestrate.SetCanaries(a.svc, 0)
+	}
 	if a.canaries == 0 {
 		return nil
 	}

@@ -73,7 +73,7 @@ func (s *stack) addRun(c *change, snap *store.Snapshot, old *modelv1.Service, wa
 	cause := ""
 	switch {
 	case !servicemode.IsJob(spec):
-	case s.runsNoJob:
+	case s.isRollback:
 		if first := jobOf(old).GetFirstRun(); c.job != nil {
 			c.job.FirstRun = first
 		}

@@ -82,7 +82,6 @@ func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target
 			o.stack.InactiveServices = append(o.stack.InactiveServices, step.GetName())
 		default:
 			s, included[step.GetName()] = proto.CloneOf(s), true
-			s.Canaries = 0
 			o.keepClients(snap, history, s)
 			o.stack.Services = append(o.stack.Services, s)
 		}

@@ -2,6 +2,7 @@ package deployments
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -24,10 +25,10 @@ type stack struct {
 	auths    []*modelv1.RegistryAuth
 	// awaited has the services for whose tasks another one waits.
 	awaited map[string]bool
-	// contexts has the context of each service with a named volume.
+	// contexts has the context of each service that needs one.
 	contexts map[string]*controlv1.StackContext
-	// runsNoJob is true in a rollback.
-	runsNoJob bool
+	// isRollback means that no job runs, and that no service has canaries afterwards.
+	isRollback bool
 }
 
 type fileName struct {
@@ -50,7 +51,7 @@ func versionText(number uint64) string { return fmt.Sprint("version ", max(numbe
 
 // newStack returns the stack of a deployment whose steps for secrets and configs have their versions.
 func newStack(control Control, snap *store.Snapshot, d *modelv1.Deployment) *stack {
-	s := &stack{control: control, versions: map[fileName]version{}, auths: d.GetRegistryAuths(), awaited: map[string]bool{}, runsNoJob: d.GetRollbackTo() != 0}
+	s := &stack{control: control, versions: map[fileName]version{}, auths: d.GetRegistryAuths(), awaited: map[string]bool{}, isRollback: d.GetRollbackTo() != 0}
 	var services []*modelv1.StackService
 	for _, step := range d.GetSteps() {
 		if f, status := step.GetFile(), step.GetStatus(); f != nil && len(status.GetObject()) > 0 {
@@ -64,6 +65,12 @@ func newStack(control Control, snap *store.Snapshot, d *modelv1.Deployment) *sta
 		}
 	}
 	s.contexts = contextsOf(snap, services, d.GetLeftServices())
+	for _, wanted := range services {
+		if s.isRollback {
+			s.contexts[nameOf(wanted)] = cmp.Or(s.contexts[nameOf(wanted)], &controlv1.StackContext{})
+			s.contexts[nameOf(wanted)].Rollback = true
+		}
+	}
 	return s
 }
 

@@ -73,7 +73,7 @@ func (s *stack) changeOf(ctx context.Context, snap *store.Snapshot, old *modelv1
 	if spec.GetSchedule() != nil {
 		c.job = &modelv1.DeployedJob{}
 	}
-	if c.job != nil && wanted.GetRunOnDeploy() && !s.runsNoJob {
+	if c.job != nil && wanted.GetRunOnDeploy() && !s.isRollback {
 		c.job.FirstRun, c.startsRun, c.goal.NoRun, c.changes = 1, true, false, append(c.changes, newRun("the job is new"))
 	}
 	setJobLabels(snap, spec, c.job)
@@ -106,7 +106,11 @@ func (s *stack) updateOf(ctx context.Context, snap *store.Snapshot, old *modelv1
 	}
 	c.goal.Update = r.Paused || revises || s.isUnfinished(snap, old)
 	c.goal.Rollback = r.Kind == rollout.Rollback && !revises // it leads to the settings of the stack
-	c.addCanaries(old, wanted.GetCanaries(), revises, revises && s.undoes(snap, old, d.after))
+	if !s.isRollback {
+		c.addCanaries(old, wanted.GetCanaries(), revises, revises && s.undoes(snap, old, d.after))
+	} else if r.Canaries > 0 && !revises { // the canaries have the settings of that time
+		c.changes, c.goal.Update = append(c.changes, changed("update", "canaries", "all tasks")), true
+	}
 	s.addRun(&c, snap, old, wanted, revises)
 
 	storedAuth := authFor(old.GetRegistryAuths(), wantedTemplate.GetContainer().GetImage())
@@ -161,7 +165,7 @@ func (s *stack) differences(snap *store.Snapshot, old *modelv1.Service, request 
 		d.template = append(d.template, s.versionChange(snap, o))
 	}
 	ranOnDeploy := jobOf(old).GetFirstRun() > 0
-	runsOnDeploy := wanted.GetRunOnDeploy() || s.runsNoJob && ranOnDeploy
+	runsOnDeploy := wanted.GetRunOnDeploy() || s.isRollback && ranOnDeploy
 	if len(d.template) == 0 && ranOnDeploy == runsOnDeploy && proto.Equal(was, d.afterSpec) && proto.Equal(wasTemplate, d.after) {
 		return d
 	}

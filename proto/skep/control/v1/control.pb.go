@@ -3483,7 +3483,9 @@ type StackContext struct {
 	// The services that may share a volume, as they will be after the deployment. At most 1000.
 	Services []*PlannedService `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
 	// Names of the services that have left the stack files.
-	LeftServices  []string `protobuf:"bytes,2,rep,name=left_services,json=leftServices,proto3" json:"left_services,omitempty"`
+	LeftServices []string `protobuf:"bytes,2,rep,name=left_services,json=leftServices,proto3" json:"left_services,omitempty"`
+	// The request is a part of a rollback, so all slots get its revision, also if the service has canaries.
+	Rollback      bool `protobuf:"varint,3,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3530,6 +3532,13 @@ func (x *StackContext) GetLeftServices() []string {
 		return x.LeftServices
 	}
 	return nil
+}
+
+func (x *StackContext) GetRollback() bool {
+	if x != nil {
+		return x.Rollback
+	}
+	return false
 }
 
 // A PlannedService needs only its name, labels, mode, schedule, mounts, placement, reservations and host ports.
@@ -10355,10 +10364,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x127\n" +
 	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefR\bnetworks\x12'\n" +
 	"\x0fdocker_spelling\x18\x06 \x01(\fR\x0edockerSpelling\x12>\n" +
-	"\x05stack\x18\xe8\a \x01(\v2\x1d.skep.control.v1.StackContextB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x05stack\"p\n" +
+	"\x05stack\x18\xe8\a \x01(\v2\x1d.skep.control.v1.StackContextB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x05stack\"\x8c\x01\n" +
 	"\fStackContext\x12;\n" +
 	"\bservices\x18\x01 \x03(\v2\x1f.skep.control.v1.PlannedServiceR\bservices\x12#\n" +
-	"\rleft_services\x18\x02 \x03(\tR\fleftServices\"y\n" +
+	"\rleft_services\x18\x02 \x03(\tR\fleftServices\x12\x1a\n" +
+	"\brollback\x18\x03 \x01(\bR\brollback\"y\n" +
 	"\x0ePlannedService\x12.\n" +
 	"\x04spec\x18\x01 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\"8\n" +
