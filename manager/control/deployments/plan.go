@@ -152,7 +152,7 @@ func (p *planner) planService(ctx context.Context, stack *stack, after *store.Sn
 	}
 	c := stack.changeOf(ctx, after, old, s)
 	step.trial, step.Status = c.trial(), &modelv1.StepStatus{Action: c.action(), Changes: c.changes, Canaries: c.canaries}
-	if stack.runsNoJob && c.update != nil {
+	if stack.isRollback && c.update != nil {
 		p.checkPasswords(after, old, c.update, s.GetPath())
 	}
 	if len(c.keptLimits) > 0 {
