@@ -89,7 +89,9 @@ func advanced(old *modelv1.Deployment, p *modelv1.DeploymentProgress, now int64)
 		d.State, d.Reason = p.GetState(), p.GetReason()
 		return d, nil
 	}
-	d.Steps = slices.Clone(old.GetSteps())
+	if len(p.GetSteps()) > 0 || p.GetState() != 0 { // empty progress only checks that the deployment is running
+		d.Steps = slices.Clone(old.GetSteps())
+	}
 	for _, progress := range p.GetSteps() {
 		i := progress.GetStep()
 		if uint64(i) >= uint64(len(d.GetSteps())) {

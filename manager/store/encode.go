@@ -165,6 +165,9 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.setHolders(id.Of(r.Service.GetId()), AttachmentsFromProto(r.Service.GetVirtualAddresses()))
 	case *logv1.Record_Revision:
 		s.revisions.set(r.Revision)
+		for _, m := range volumeMountsOf(r.Revision) {
+			s.volumeMounts.set(m)
+		}
 	case *logv1.Record_Task:
 		t := TaskFromProto(r.Task)
 		s.tasks.set(t)
@@ -182,6 +185,7 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.networks.set(r.Network)
 	case *logv1.Record_File:
 		s.files.set(r.File)
+		s.fileBytes += len(r.File.GetData())
 	case *logv1.Record_Volume:
 		s.volumes.set(r.Volume)
 	case *logv1.Record_NodeFailure:

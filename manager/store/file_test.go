@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -67,6 +68,34 @@ func TestOnlyTheLabelsOfASecretChange(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestTheTotalsAndTheLaterVersionsFollowTheFiles(t *testing.T) {
+	t.Parallel()
+	s, second := small(t), opSecret(num(952), "key", "123")
+	second.GetPutFile().First = secret1.Bytes()
+	want := func(when string, count, size, later int) {
+		t.Helper()
+		gotCount, gotSize := s.Snapshot().FileTotals()
+		if gotLater := len(slices.Collect(s.Snapshot().LaterVersions(secret1))); gotCount != count || gotSize != size || gotLater != later {
+			t.Errorf("%s: got %d files, %d bytes and %d later versions; want %d, %d and %d", when, gotCount, gotSize, gotLater, count, size, later)
+		}
+	}
+	must(t, s, opSecret(secret1, "key", "1"), second, opFile(config1, modelv1.FileKind_FILE_KIND_CONFIG, "key", "12"))
+	must(t, s, opSecret(num(952), "key", ""))
+	want("after an update", 3, 6, 1)
+	refused(t, s, "other data", opSecret(num(953), "new", "1234"), opDelete(KindSecret, num(952).Bytes()), opSecret(secret1, "key", "other"))
+	want("after a refused unit", 3, 6, 1)
+	var encoded bytes.Buffer
+	if err := s.Snapshot().Encode(&encoded); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Restore(&encoded); err != nil {
+		t.Fatal(err)
+	}
+	want("after a restore", 3, 6, 1)
+	must(t, s, opDelete(KindSecret, num(952).Bytes()))
+	want("after a deletion", 2, 3, 0)
 }
 
 func TestASecretInUseIsNotRemoved(t *testing.T) {

@@ -50,12 +50,12 @@ func verifyHash[T any](v T, c Change) {
 }
 
 // message returns v as a protobuf message. It returns nil for the rows that the store derives
-// from other objects: the task count of a service and the holder of an address.
+// from other objects: the task count of a service, the holder of an address and the mount of a volume.
 func message(v any) proto.Message {
 	switch v := v.(type) {
 	case *Task:
 		return v.Proto()
-	case *serviceTasks, *AddressHolder:
+	case *serviceTasks, *AddressHolder, *volumeMount:
 		return nil
 	}
 	m, ok := v.(proto.Message)

@@ -234,6 +234,9 @@ func (s *state) putRevision(r *modelv1.Revision) *Conflict {
 	}
 	r.Meta = s.newMeta(nil)
 	put(s, &s.revisions, r, revisionChange(r))
+	for _, m := range volumeMountsOf(r) {
+		put(s, &s.volumeMounts, m, Change{})
+	}
 	return nil
 }
 
@@ -327,7 +330,7 @@ func (s *state) removeOwner(d *logv1.Delete) *Conflict {
 			return conflictf(KindService, d.GetKey(), "still has task %s", t.ID)
 		}
 		for _, r := range slices.Collect(snap.Revisions(x)) {
-			drop(s, &s.revisions, r, revisionChange(r))
+			s.dropRevision(r)
 		}
 		s.releaseAddresses(x, AttachmentsFromProto(s.service(x[:]).GetVirtualAddresses()))
 		drop(s, &s.services, &modelv1.Service{Id: x[:]}, Change{Kind: KindService, Key: x.Bytes()})
@@ -375,7 +378,7 @@ func (s *state) removeRevision(key []byte) *Conflict {
 			return conflictf(KindRevision, key, "is in use by task %s", t.ID)
 		}
 	}
-	drop(s, &s.revisions, r, revisionChange(r))
+	s.dropRevision(r)
 	return nil
 }
 

@@ -16,6 +16,12 @@ func fileOrders() []order[*modelv1.File] {
 		{less: func(a, b *modelv1.File) bool {
 			return cmp.Or(cmp.Compare(a.GetKind(), b.GetKind()), bytes.Compare(a.GetId(), b.GetId())) < 0
 		}},
+		{
+			less: func(a, b *modelv1.File) bool {
+				return cmp.Or(bytes.Compare(a.GetFirst(), b.GetFirst()), bytes.Compare(a.GetId(), b.GetId())) < 0
+			},
+			holds: func(f *modelv1.File) bool { return len(f.GetFirst()) > 0 },
+		},
 	}
 }
 
@@ -76,7 +82,19 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 	}
 	f.Meta = s.newMeta(old.GetMeta())
 	put(s, &s.files, f, fileChange(f))
+	s.addFileBytes(len(f.GetData()) - len(old.GetData()))
 	return nil
+}
+
+func (s *state) addFileBytes(n int) {
+	s.fileBytes += n
+	s.undo = append(s.undo, func() { s.fileBytes -= n })
+}
+
+// FileTotals returns the number of stored versions of secrets and configs, and the size of their data.
+// Call it on the whole state, because the size is 0 in a scope.
+func (s *Snapshot) FileTotals() (count, size int) {
+	return s.state.files.len(), s.state.fileBytes
 }
 
 // isReplacedByDeployment reports whether a deployment has given the name of f to another version. Services keep f until the
@@ -128,6 +146,7 @@ func (s *state) removeFile(x id.ID) *Conflict {
 		return bad
 	}
 	drop(s, &s.files, f, fileChange(f))
+	s.addFileBytes(-len(f.GetData()))
 	s.dropClaimsOf(x)
 	return nil
 }

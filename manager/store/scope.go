@@ -82,6 +82,7 @@ func (sc teamScope) snapshot() *Snapshot {
 	})
 	s.tasks = all.tasks.where(func(t *Task) bool { return s.service(t.Service[:]) != nil })
 	s.taskCounts = all.taskCounts.where(func(c *serviceTasks) bool { return s.service(c.service[:]) != nil })
+	s.volumeMounts = all.volumeMounts.where(func(m *volumeMount) bool { return s.service(m.service[:]) != nil })
 	s.addresses = all.addresses.where(func(h *AddressHolder) bool {
 		_, isTask := s.task(h.Owner)
 		return isTask || s.service(h.Owner[:]) != nil

@@ -208,6 +208,11 @@ func (s *Snapshot) Files(kind modelv1.FileKind) iter.Seq[*modelv1.File] {
 	return s.state.files.run(fileByKind, &modelv1.File{Kind: kind}, func(f *modelv1.File) bool { return f.GetKind() == kind })
 }
 
+// LaterVersions walks by id the stored versions of a secret or config, apart from the first one, whose id it takes.
+func (s *Snapshot) LaterVersions(first id.ID) iter.Seq[*modelv1.File] {
+	return s.state.files.run(fileByFirst, &modelv1.File{First: first[:]}, func(f *modelv1.File) bool { return id.Of(f.GetFirst()) == first })
+}
+
 // NodeByNumber returns the node with the number.
 func (s *Snapshot) NodeByNumber(number uint32) *modelv1.Node {
 	for n := range s.state.nodes.run(nodeByNumber, &modelv1.Node{Number: number}, func(n *modelv1.Node) bool { return n.GetNumber() == number }) {

@@ -24,6 +24,8 @@ const (
 	nodeByKey       = 2
 	nodeByNextKey   = 3
 	fileByKind      = 1
+	// fileByFirst has only the versions after the first one.
+	fileByFirst = 2
 	// serviceExclusive has only the exclusive services.
 	serviceExclusive = 2
 	volumeByName     = 1
@@ -69,10 +71,13 @@ type state struct {
 	addresses      table[*AddressHolder]
 	answered       table[*logv1.CompletedRequest]
 	taskCounts     table[*serviceTasks]
+	volumeMounts   table[*volumeMount]
 	// trail grows only in apply, never in the view of a transaction.
 	trail audit.Trail
 	// underWay is the number of tasks under way (see Task.UnderWay).
 	underWay int
+	// fileBytes is the size of the data of all secrets and configs.
+	fileBytes int
 
 	// The fields below belong to a working state: the undo functions of the current unit,
 	// the changes so far, and the pending changes of the services' counts.
@@ -105,6 +110,7 @@ func newState() *state {
 		addresses:      newTable(addressOrders()...),
 		answered:       newTable(answeredOrders()...),
 		taskCounts:     newTable(serviceTaskOrders()...),
+		volumeMounts:   newTable(volumeMountOrder),
 	}
 }
 
@@ -116,7 +122,7 @@ func (s *state) fork() *state {
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
 		failures: s.failures.fork(), teams: s.teams.fork(), issuers: s.issuers.fork(), clusterVolumes: s.clusterVolumes.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
-		deployments: s.deployments.fork(),
+		deployments: s.deployments.fork(), volumeMounts: s.volumeMounts.fork(), fileBytes: s.fileBytes,
 	}
 }
 
