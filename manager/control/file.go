@@ -92,7 +92,7 @@ func (ft fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *control
 	if err := lookup.CheckFilter(ft.name+"s", f, "ids", "names", "labels"); err != nil {
 		return nil, nil, nil, err
 	}
-	p, later := pager{page: page}, ft.laterVersions(snap)
+	p := pager{page: page}
 	for v := range snap.Files(ft.kind) {
 		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !lookup.IDPasses(id.Of(v.GetId()), f.GetIds()) || !lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) ||
 			!lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) {
@@ -103,7 +103,7 @@ func (ft fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *control
 			break
 		}
 		files = append(files, v)
-		users = append(users, ft.userViews(snap, v, append(later[firstVersion(v)], firstVersion(v)))...)
+		users = append(users, ft.userViews(snap, v, ft.versions(snap, v))...)
 	}
 	return files, users, p.next, nil
 }
@@ -136,13 +136,7 @@ func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
 
 // checkTotal returns an error if the managers cannot store another secret or config of this size.
 func checkTotal(snap *store.Snapshot, size int) error {
-	count, total := 1, size
-	for _, ft := range []fileType{secrets, configs} {
-		for f := range snap.Whole().Files(ft.kind) {
-			count, total = count+1, total+len(f.GetData())
-		}
-	}
-	if count > maxFiles || total > maxFilesBytes {
+	if count, total := snap.Whole().FileTotals(); count >= maxFiles || total+size > maxFilesBytes {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm can store %d secrets and configs with %d MiB of data", maxFiles, maxFilesBytes>>20),
 			"remove those that are not needed: ctl secret rm SECRET, ctl config rm CONFIG")
 	}

@@ -23,20 +23,12 @@ func firstVersion(f *modelv1.File) id.ID {
 // fileNumber returns the number of a version, from 1.
 func fileNumber(f *modelv1.File) uint64 { return max(f.GetNumber(), 1) }
 
-// laterVersions returns the stored versions after the first one, by the id of the first one.
-func (ft fileType) laterVersions(snap *store.Snapshot) map[id.ID][]id.ID {
-	out := make(map[id.ID][]id.ID)
-	for f := range snap.Files(ft.kind) {
-		if len(f.GetFirst()) > 0 {
-			out[firstVersion(f)] = append(out[firstVersion(f)], id.Of(f.GetId()))
-		}
-	}
-	return out
-}
-
 // versions returns the ids of all stored versions of f, and that of the first one.
-func (ft fileType) versions(snap *store.Snapshot, f *modelv1.File) []id.ID {
-	return append(ft.laterVersions(snap)[firstVersion(f)], firstVersion(f))
+func (fileType) versions(snap *store.Snapshot, f *modelv1.File) (all []id.ID) {
+	for later := range snap.LaterVersions(firstVersion(f)) {
+		all = append(all, id.Of(later.GetId()))
+	}
+	return append(all, firstVersion(f))
 }
 
 // A fileUser is a service whose template refers to versions of a secret or config.

@@ -50,7 +50,7 @@ func PrepareMounts(tx *store.Tx, change ServiceChange) error {
 	checkChangedOptions(change.Next, change.Running)
 	svc := change.Service
 	c := &sharer{&modelv1.Service{Id: svc.GetId(), Spec: change.Spec, DefaultPins: svc.GetDefaultPins()}, cmp.Or(change.Next, change.Running)}
-	all := &sharing{snap: tx.Snapshot}
+	all := newSharing(tx.Snapshot)
 	if volumespec.HasNamedVolumes(c.template) {
 		all = sharingWith(tx.Snapshot, c, change.Stack)
 	}

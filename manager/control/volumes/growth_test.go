@@ -234,6 +234,14 @@ func TestTenTimesTheVolumesCostAtMostTwelveTimesTheAllocations(t *testing.T) {
 	}
 }
 
+// It is not parallel, because it counts allocations.
+func TestTheAdmissionOfAVolumeDoesNotReadTheServicesOfOtherVolumes(t *testing.T) {
+	small, large := newLargeSwarm(t, layouts[0], 20), newLargeSwarm(t, layouts[0], 200)
+	if few, many := testing.AllocsPerRun(3, small.admit), testing.AllocsPerRun(3, large.admit); many > 1.5*few {
+		t.Errorf("%.0f allocations beside 20 volumes and %.0f beside 200, want at most 1.5 times as many", few, many)
+	}
+}
+
 // BenchmarkVolumeRequests measures what the requests for volumes cost a manager.
 func BenchmarkVolumeRequests(b *testing.B) {
 	for _, l := range layouts {

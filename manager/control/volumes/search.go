@@ -242,11 +242,13 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		req.Names = names
 	}
 	views, silent, unanswered := s.askNodes(ctx, snap, req)
-	for svc := range snap.Services() {
+	for _, svc := range possibleUsers(snap, names) {
 		if used := pins.addUser(snap, withTemplate(snap, svc)); len(used) > 0 {
 			pins.addLastNodes(snap, used, locatedByTasks(snap, svc))
 		}
-		if len(unanswered) > 0 {
+	}
+	if len(unanswered) > 0 {
+		for svc := range snap.Services() { // a slot can know a copy that its service does not mount any more
 			pins.addUnanswered(reconcile.UnpinnedCopies(snap, id.Of(svc.GetId())), unanswered)
 		}
 	}
@@ -262,6 +264,16 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		}
 	}
 	return found, append(warnings, silentWarnings(names, silent)...), nil
+}
+
+// possibleUsers returns by id the services that may mount one of the volumes.
+func possibleUsers(snap *store.Snapshot, volumes []string) []*modelv1.Service {
+	services := slices.Collect(snap.ServicesWithVolumePatterns())
+	for _, name := range volumes {
+		services = slices.AppendSeq(services, snap.ServicesMounting(name))
+	}
+	slices.SortFunc(services, func(a, b *modelv1.Service) int { return id.Compare(id.Of(a.GetId()), id.Of(b.GetId())) })
+	return slices.Compact(services)
 }
 
 // askNodes returns the volumes of all nodes. silent has the reasons why nodes have not answered. unanswered has those nodes, unless

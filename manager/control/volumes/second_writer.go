@@ -76,11 +76,7 @@ func (u use) writes() bool {
 // writersIn returns the sharing of the stored services. It also has the revisions from which services are being updated.
 func writersIn(snap *store.Snapshot) *sharing {
 	s := newSharing(snap)
-	for svc := range s.snap.Services() {
-		if current := svc.GetCurrent(); current != 0 && current != svc.GetTarget() && !svc.GetRemoving() {
-			s.add(storedSharer(s.snap, svc, current))
-		}
-	}
+	s.hasCurrent = true
 	return s
 }
 

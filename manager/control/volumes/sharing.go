@@ -92,10 +92,18 @@ func (s *sharer) usesOf(snap *store.Snapshot, m *modelv1.Mount) (uses []use) {
 }
 
 // A sharing knows which services mount each volume. One-off jobs do not count, because they follow their source.
+// It reads a stored service only when a question concerns one of the service's volumes, so an admission does not cost more in a larger swarm.
 type sharing struct {
-	// snap has the services of all teams, if the sharing has any.
+	// snap has the services of all teams.
 	snap *store.Snapshot
-	// uses lacks the mounts in unexpanded, so read it with the method of.
+	// changed has the names of the services whose stored target does not count.
+	changed map[string]bool
+	// hasCurrent adds the revisions from which the stored services are being updated.
+	hasCurrent bool
+	// asked has the volumes whose stored services were read, and read has these services.
+	asked map[string]bool
+	read  map[id.ID]bool
+	// uses is complete only for the volumes in asked, so read it with the method of.
 	uses map[string][]use
 	// unexpanded are the mounts with placeholders that no volume has concerned yet. To expand a name is the expensive step.
 	unexpanded []use
@@ -104,19 +112,31 @@ type sharing struct {
 // newSharing returns the sharing after a deployment. The changed services replace the stored ones with their names. Of
 // several with one name, the first counts.
 func newSharing(snap *store.Snapshot, changed ...*sharer) *sharing {
-	s, seen := &sharing{snap: snap.Whole(), uses: make(map[string][]use)}, make(map[string]bool)
+	s := &sharing{snap: snap.Whole(), changed: map[string]bool{}, asked: map[string]bool{}, read: map[id.ID]bool{}, uses: map[string][]use{}}
 	for _, c := range changed {
-		if !seen[c.name()] {
-			seen[c.name()] = true
+		if !s.changed[c.name()] {
+			s.changed[c.name()] = true
 			s.add(c)
 		}
 	}
-	for svc := range s.snap.Services() {
-		if !seen[svc.GetSpec().GetName()] && !svc.GetRemoving() && svc.GetOneOff() == nil {
+	return s
+}
+
+// addStored adds those of some stored services that the sharing has not read yet.
+func (s *sharing) addStored(services iter.Seq[*modelv1.Service]) {
+	for svc := range services {
+		x := id.Of(svc.GetId())
+		if s.read[x] || svc.GetRemoving() {
+			continue
+		}
+		s.read[x] = true
+		if !s.changed[svc.GetSpec().GetName()] && svc.GetOneOff() == nil {
 			s.add(storedSharer(s.snap, svc, svc.GetTarget()))
 		}
+		if current := svc.GetCurrent(); s.hasCurrent && current != 0 && current != svc.GetTarget() {
+			s.add(storedSharer(s.snap, svc, current))
+		}
 	}
-	return s
 }
 
 func (s *sharing) add(c *sharer) {
@@ -137,6 +157,14 @@ func (s *sharing) addMount(c *sharer, m *modelv1.Mount) {
 
 // of returns the uses of a volume.
 func (s *sharing) of(volume string) []use {
+	if s.asked[volume] {
+		return s.uses[volume]
+	}
+	if len(s.asked) == 0 {
+		s.addStored(s.snap.ServicesWithVolumePatterns())
+	}
+	s.asked[volume] = true
+	s.addStored(s.snap.ServicesMounting(volume))
 	s.unexpanded = slices.DeleteFunc(s.unexpanded, func(u use) bool {
 		mayMatch := len(sortedNames{volume}.candidates(u.mount.GetSource(), "{{")) > 0
 		if mayMatch {
