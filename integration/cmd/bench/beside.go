@@ -78,9 +78,23 @@ func noHosts(_ context.Context, s scenario, o options, res *results) (*environme
 	return &environment{scenario: s, book: res, ctl: o.ctl, baseCtl: o.baseCtl}, nil
 }
 
-// besideDocker does the same work on a swarm of Docker Engines and on Skep. Each has its own lab hosts. Both exist all the time and take
+// besideDocker does the same work on a swarm of Docker Engines and on Skep.
+func besideDocker(ctx context.Context, env *environment) error {
+	return env.beside(ctx, func(both rivals) []func(context.Context) error {
+		return []func(context.Context) error{
+			both.inTurn(1, (*rival).start), both.inTurn(1, (*rival).form), both.idle, both.inTurn(turns, (*rival).list),
+			both.inTurn(1, (*rival).startReplicas), both.inTurn(1, deployStackOf(1, 2)), both.inTurn(turns, deployAgainAs(deployAgain)),
+			both.inTurn(2, (*rival).checkHealth),
+			both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns/2, (*rival).newConnections),
+			both.inTurn(1, (*rival).limitLinks), both.inTurn(turns, (*rival).plainStream), both[1].encryptedStream,
+			both.inTurn(1, (*rival).loseLeader),
+		}
+	})
+}
+
+// beside runs steps on a swarm of each engine, and records the figures. Each swarm has its own lab hosts. Both exist all the time and take
 // turns, because the speed of a virtual machine changes within minutes by more than the engines differ.
-func besideDocker(ctx context.Context, env *environment) (err error) {
+func (env *environment) beside(ctx context.Context, steps func(rivals) []func(context.Context) error) (err error) {
 	var both rivals
 	for i, e := range []*engine{docker, skep} {
 		if both[i], err = newRival(ctx, env, e); err != nil {
@@ -88,15 +102,7 @@ func besideDocker(ctx context.Context, env *environment) (err error) {
 		}
 		defer func() { err = errors.Join(err, both[i].Close()) }()
 	}
-	steps := []func(context.Context) error{
-		both.inTurn(1, (*rival).start), both.inTurn(1, (*rival).form), both.idle, both.inTurn(turns, (*rival).list),
-		both.inTurn(1, (*rival).startReplicas), both.inTurn(1, (*rival).deployStack), both.inTurn(turns, (*rival).deployAgain),
-		both.inTurn(2, (*rival).checkHealth),
-		both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns/2, (*rival).newConnections),
-		both.inTurn(1, (*rival).limitLinks), both.inTurn(turns, (*rival).plainStream), both[1].encryptedStream,
-		both.inTurn(1, (*rival).loseLeader),
-	}
-	for _, step := range steps {
+	for _, step := range steps(both) {
 		if err := step(ctx); err != nil {
 			return errors.Join(err, errors.New(both[0].Logs(2<<10)), errors.New(both[1].Logs(2<<10)))
 		}
@@ -137,6 +143,9 @@ func (rs rivals) idle(ctx context.Context) error {
 // recordBeside records the figures of both engines and their ratios. None is scaled: the other engine is the reference.
 func (env *environment) recordBeside(theirs, ours map[string]figure) {
 	for _, metric := range slices.Sorted(maps.Keys(ours)) {
+		if _, isRow := env.rows[skep.row(metric)]; !isRow { // a step that only prepares this scenario
+			continue
+		}
 		their, both := theirs[metric]
 		if both {
 			env.recordFigure(docker.row(metric), their)
@@ -147,7 +156,9 @@ func (env *environment) recordBeside(theirs, ours map[string]figure) {
 		}
 	}
 	for _, path := range []string{throughVIP, throughPort} {
-		env.recordFigure(path+requestCPU+againstDirect, ratio(ours[path+requestCPU], ours[direct+requestCPU]))
+		if _, isRow := env.rows[path+requestCPU+againstDirect]; isRow {
+			env.recordFigure(path+requestCPU+againstDirect, ratio(ours[path+requestCPU], ours[direct+requestCPU]))
+		}
 	}
 }
 
@@ -227,44 +238,6 @@ func (r *rival) startReplicas(ctx context.Context) error {
 	r.add(replicasCPU, "s", (hostCPU(r.Members...) - before).Seconds())
 	err = r.do(ctx, "service rm many")
 	wait.Sleep(ctx, 3*r.pace.settle) // the containers end
-	return err
-}
-
-// stackFile has the image as its parameter.
-const stackFile = `version: "3.8"
-services:
-  app:
-    image: %s
-    command: sleep 1000000
-    deploy:
-      replicas: 2
-`
-
-const (
-	stackPath     = "/tmp/stack.yml"
-	deployCommand = "stack deploy -c " + stackPath + " shop"
-)
-
-// deployStack deploys a stack, and returns when its tasks have run for their monitoring time.
-func (r *rival) deployStack(ctx context.Context) error {
-	if err := os.WriteFile(r.Members[0].MachinePath(stackPath), fmt.Appendf(nil, stackFile, r.image), 0o644); err != nil {
-		return err
-	}
-	if err := r.do(ctx, deployCommand); err != nil {
-		return err
-	}
-	if err := r.awaitRunning(ctx, "shop_app", 2); err != nil {
-		return err
-	}
-	wait.Sleep(ctx, r.pace.settle)
-	return ctx.Err()
-}
-
-// deployAgain measures a further deployment of that stack.
-func (r *rival) deployAgain(ctx context.Context) error {
-	began := time.Now()
-	err := r.do(ctx, deployCommand)
-	r.add(deployAgain, "s", time.Since(began).Seconds())
 	return err
 }
 

@@ -43,6 +43,20 @@ func TestTheTableBesideDockerHasRatiosAndNamesWhatDockerCannotDo(t *testing.T) {
 	}
 }
 
+func TestTheScenarioStackRecordsOnlyItsOwnRows(t *testing.T) {
+	all, err := selectScenarios(options{runs: 1, only: "stack"})
+	if err != nil || len(all) != 1 {
+		t.Fatalf("chosen: %v, %v; want only stack", all, err)
+	}
+	env := &environment{scenario: all[0], book: &results{}}
+	env.recordBeside(map[string]figure{formed: {value: 1, unit: "s"}, deployTenAgain: {value: 0.2, unit: "s"}},
+		map[string]figure{formed: {value: 3, unit: "s"}, deployTenAgain: {value: 0.08, unit: "s"}})
+	table := markdown(env.book.lines())
+	if want := "| " + deployTenAgain + ", against Docker (×) | 0.4 | 0.4 | 0.4 |  | ≤ 0.5 | yes |"; !strings.Contains(table, want) || strings.Contains(table, formed) {
+		t.Errorf("got:\n%s\nwant the row %q, and none for %q", table, want, formed)
+	}
+}
+
 func TestTheEnginesChangePlacesAndAFigureIsTheMeanOfItsTurns(t *testing.T) {
 	both := rivals{{engine: docker, figures: map[string]figure{}}, {engine: skep, figures: map[string]figure{}}}
 	var order []string

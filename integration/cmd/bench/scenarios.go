@@ -116,8 +116,9 @@ var scenarios = []scenario{
 	{name: "idle-node", managers: 1, agents: 4, kind: labHosts, setup: noHosts, slow: true, needsBase: true, measure: idleNodes, rows: idleNodeRows()},
 	{name: "volume-backup", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: volumeBackups, rows: backupRows()},
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
+	{name: "stack", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: unchangedStack, rows: stackRows()},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
-		others: []string{"idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
+		others: []string{"stack 3m", "idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }
 
 // The kinds of agents. Light agents use the complete session protocol and do no work.
