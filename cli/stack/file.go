@@ -128,23 +128,12 @@ func (s source) checkObjects() {
 	}
 }
 
-// checkPorts adds a fault for each port that two services publish. In mode host, they can have it on different nodes.
+// checkPorts adds a fault for each port that two services publish.
 func (s source) checkPorts() {
-	type publisher struct {
-		service string
-		onHost  bool
-	}
-	first := make(map[portspec.Port]publisher)
+	publishers := portspec.Publishers{}
 	for _, svc := range s.Services {
-		for i, p := range portspec.All(svc.Spec, svc.Template) {
-			port, by := portspec.Of(p), publisher{svc.Spec.GetName(), i >= len(svc.Spec.GetPorts())}
-			switch other, isTaken := first[port]; {
-			case !isTaken:
-				first[port] = by
-			case port.Number != 0 && other.service != by.service && (!other.onHost || !by.onHost):
-				text := fmt.Sprintf("port %d/%s is already published by service %s", port.Number, portspec.ProtocolName(p.GetProtocol()), other.service)
-				s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path.With("ports"), Text: text})
-			}
+		for _, text := range publishers.Add(svc.Spec, svc.Template) {
+			s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path.With("ports"), Text: text})
 		}
 	}
 }

@@ -133,7 +133,11 @@ func (p *planner) setSteps(steps []*plannedStep) {
 
 // checkServices adds what the admission of a single service cannot know.
 func (p *planner) checkServices() {
+	publishers := portspec.Publishers{}
 	for _, s := range p.wanted.GetServices() {
+		for _, text := range publishers.Add(s.GetSpec(), s.GetTemplate()) { // in the dry run, another fault of either service would hide it
+			p.fault(below(s.GetPath(), portsKey), "%s", text)
+		}
 		old := p.have[nameOf(s)]
 		if old == nil && serviceNamed(p.snap, nameOf(s)) != nil {
 			p.fault(s.GetPath(), "service %s exists, and is not in stack %s", nameOf(s), p.wanted.GetName())
