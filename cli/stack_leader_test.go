@@ -353,3 +353,16 @@ func TestAtLevel7ADeploymentMovesTheLabelsOfAJobWithoutARun(t *testing.T) {
 		}
 	})
 }
+
+func TestADeploymentWaitsForARunOnANodeThatIsOutOfContact(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(s.file(releaseText("1", "complete", "node.hostname==dev03"), "-d"))
+		time.Sleep(5 * clitest.StepTime)
+		s.Silence(3)
+		s.Ctl(s.release("2", "-d"))
+		time.Sleep(3 * time.Second)
+		s.wantRelease("s_migrate", "1")
+		s.PowerOn(3)
+		s.wantStates("replaced", "succeeded")
+	})
+}

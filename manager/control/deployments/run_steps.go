@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicestatus"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -165,7 +166,7 @@ func (r *run) awaitsRun(ctx context.Context, snap *store.Snapshot, i int, job *m
 		return false
 	}
 	status := r.control.Statuses(ctx, snap, r.pulls)(id.Of(job.GetId())).GetService().GetStatus()
-	if status.GetRunning() == 0 && status.GetState() != servicestatus.Progressing {
+	if status.GetRunning() == 0 && status.GetState() != servicestatus.Progressing && !hasStartedTask(snap, job) {
 		return false
 	}
 	if status.GetRunning() > 0 {
@@ -174,6 +175,16 @@ func (r *run) awaitsRun(ctx context.Context, snap *store.Snapshot, i int, job *m
 	r.set(i, withState(r.statuses[i], stepWaiting,
 		fmt.Sprintf("job %s is still running; the deployment waits for the end of run %d, or for: ctl service rm %[1]s", job.GetSpec().GetName(), last.GetNumber()), ""))
 	return true
+}
+
+// hasStartedTask reports whether a container of a job may be at work. The status does not count one whose node is out of contact.
+func hasStartedTask(snap *store.Snapshot, job *modelv1.Service) bool {
+	for t := range snap.TasksByService(id.Of(job.GetId())) {
+		if t.Observed >= taskstate.Starting && !t.Terminal() && t.Desired <= taskstate.Running {
+			return true
+		}
+	}
+	return false
 }
 
 // errNewRun makes a step look again at a job whose schedule has started a run.
