@@ -13,6 +13,8 @@ import (
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -357,10 +359,12 @@ func TestAtLevel7ADeploymentMovesTheLabelsOfAJobWithoutARun(t *testing.T) {
 func TestADeploymentWaitsForARunOnANodeThatIsOutOfContact(t *testing.T) {
 	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
 		s.Ctl(s.file(releaseText("1", "complete", "node.hostname==dev03"), "-d"))
-		time.Sleep(5 * clitest.StepTime)
+		s.Await("the start of the migration", func() bool {
+			return slices.ContainsFunc(slices.Collect(s.Snapshot().Tasks()), func(t *store.Task) bool { return t.Observed == taskstate.Starting })
+		})
 		s.Silence(3)
 		s.Ctl(s.release("2", "-d"))
-		time.Sleep(3 * time.Second)
+		time.Sleep(9 * time.Second)
 		s.wantRelease("s_migrate", "1")
 		s.PowerOn(3)
 		s.wantStates("replaced", "succeeded")
