@@ -71,7 +71,7 @@ func TestADeploymentEndsWhenItsTeamLosesTheStack(t *testing.T) {
 		s.Ctl("team update --stack-rm s shop")
 		s.letMigrate()
 		time.Sleep(time.Minute)
-		s.wantStates("cancelled")
+		s.wantStates()
 		s.wantRelease("s_web", "")
 	})
 }

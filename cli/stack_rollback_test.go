@@ -44,7 +44,7 @@ func TestAStackRollbackRestoresDigestsAndConfigsAndASecondOneUndoesIt(t *testing
 
 func TestAStackRollbackNeedsAnEarlierSuccess(t *testing.T) {
 	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
-		s.Want("stack rollback s", 1, "does not have an earlier deployment")
+		s.Want("stack rollback s", 1, "nothing found in stack: s")
 		s.Want(s.file(releaseText("1", "crash", "")), 1)
 		s.Ctl(s.release("2"))
 		s.Want("stack rollback s", 1, "does not have an earlier deployment")

@@ -69,7 +69,10 @@ func follow(ctx context.Context, c *cli.Context, api *conn.Conn, d *controlv1.De
 	case waiting != "" && f.d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING:
 		api.Streams().Info(`the leader continues the deployment with %s; "ctl stack history %s" shows the result`, waiting, stack)
 	case waiting != "":
-		api.Streams().Info("stack %s is not deployed completely; deploy it again to continue with %s", stack, waiting)
+		api.Streams().Info("stack %s is not deployed completely: the deployment has not reached %s", stack, waiting)
+	}
+	if f.d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_FAILED && f.d.GetNumber() > 1 && f.d.GetRollbackTo() == 0 && len(formatter.DeploymentChanges(f.d)) > 0 {
+		api.Streams().Info(`the changes so far stay; "ctl stack rollback %s" returns to the last success`, stack)
 	}
 	if detaches {
 		return f.result(true)

@@ -144,7 +144,9 @@ func printDeployment(s *iostreams.Streams, d *controlv1.DeploymentView) error {
 	for _, step := range d.GetSteps() {
 		status := step.GetStatus()
 		var notes []string
-		if status.GetState() != modelv1.StepState_STEP_STATE_DONE {
+		if status.GetState() <= modelv1.StepState_STEP_STATE_WAITING && d.GetEndedAt() != 0 {
+			notes = append(notes, "not started")
+		} else if status.GetState() != modelv1.StepState_STEP_STATE_DONE {
 			notes = append(notes, strings.TrimSuffix(formatter.StepState(status)+": "+status.GetMessage(), ": "))
 		}
 		lines = append(lines, formatter.StepChanges(step, notes)...)
@@ -224,6 +226,7 @@ func cancel(s *iostreams.Streams) *cli.Command {
 			if resp.GetCancelled() == nil {
 				return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, "no deployment of stack %s is running", stack), "ctl stack history "+stack)
 			}
+			s.Info(`updates and jobs that have begun continue; "ctl stack rollback %s" undoes the changes`, stack)
 			return s.Println("deployment %d of stack %s is cancelled", resp.GetCancelled().GetNumber(), stack)
 		}),
 	}

@@ -217,7 +217,7 @@ func UserTLS(u *ca.UserCredential, want Peer) *tls.Config {
 
 // logChange logs a change by a remote user, or its refusal.
 func (s *Server) logChange(c *call, err error) {
-	if c.caller.UserIdentity.IsZero() {
+	if c.caller.UserIdentity.IsZero() || c.method.policy.GetUnmetered() {
 		return
 	}
 	attrs := []any{slog.String("user", c.caller.Key()), slog.String("method", path.Base(c.method.name)), slog.String("addr", c.caller.Address)}

@@ -27,7 +27,9 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, audits [
 			r.Request = hex.EncodeToString(req.GetId())
 		}
 		r.Objects, r.More = s.changedObjects(before, changes, audits)
-		s.record(r)
+		if len(r.Objects) > 0 || !slices.ContainsFunc(changes, func(c Change) bool { return c.Kind == KindDeployment }) {
+			s.record(r)
+		}
 	} else {
 		for i, a := range audits {
 			r := audit.Record{Who: audit.Swarm, Did: audit.Rollback, Result: audit.Done, Reason: a.GetCause()}
@@ -112,7 +114,7 @@ func (s *state) changedObjects(before *state, changes []Change, audits []*logv1.
 		if !known(c.Kind) || kinds[c.Kind].describe == nil || seen[objectKey(c.Kind, c.Key)] {
 			continue
 		}
-		if s.isQuietDeploymentChange(c) {
+		if s.isQuietDeploymentChange(before, c) {
 			continue
 		}
 		if seen[objectKey(c.Kind, c.Key)] = true; len(out) >= maxObjectsPerRecord {

@@ -166,9 +166,13 @@ func (s *state) restoreDeployments() {
 	}
 }
 
-// deployment describes the start and the end of a deployment. It has no text that a user wrote.
+// deployment describes the start, the end and the deletion of a deployment. It has no text that a user wrote.
 func (t *changeText) deployment(a, b *modelv1.Deployment) {
 	state := enumText(b.GetState().String(), "DEPLOYMENT_STATE_")
+	if b == nil {
+		t.addIf(true, "number %d deleted", a.GetNumber())
+		return
+	}
 	if a != nil {
 		t.addIf(true, "number %d %s", b.GetNumber(), state)
 		return
@@ -178,8 +182,14 @@ func (t *changeText) deployment(a, b *modelv1.Deployment) {
 	t.addIf(b.GetState() != deploymentRunning, "%s", state)
 }
 
-// isQuietDeploymentChange reports whether the audit trail leaves out c, because c is the progress of steps, or concerns a
-// record that has left the history.
-func (s *state) isQuietDeploymentChange(c Change) bool {
-	return c.Kind == KindDeployment && (c.Observed || s.deployment(c.Key) == nil)
+// isQuietDeploymentChange reports whether the audit trail leaves out c, because c is the progress of steps, or because a record has
+// made room for newer ones of its stack.
+func (s *state) isQuietDeploymentChange(before *state, c Change) bool {
+	if c.Kind != KindDeployment || s.deployment(c.Key) != nil {
+		return c.Kind == KindDeployment && c.Observed
+	}
+	for range s.deploymentsFrom(deploymentByStack, before.deployment(c.Key).GetStack(), 0) {
+		return true
+	}
+	return false
 }

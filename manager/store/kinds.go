@@ -247,7 +247,7 @@ var kinds = [...]kind{
 		version: func(s *state, key []byte) uint64 { return s.deployment(key).GetMeta().GetVersion() },
 		describe: func(old, now *state, key []byte) (name string, w changeText) {
 			w.deployment(old.deployment(key), now.deployment(key))
-			return now.deployment(key).GetStack(), w
+			return cmp.Or(now.deployment(key), old.deployment(key)).GetStack(), w
 		},
 		encode: func(e *encoder, s *state) {
 			each(e, s.deployments.all(), func(v *modelv1.Deployment) *logv1.Record {

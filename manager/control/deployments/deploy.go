@@ -1,6 +1,7 @@
 package deployments
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -67,7 +68,7 @@ func (s *Server) start(ctx context.Context, requestID []byte, message string, ge
 	if err != nil {
 		return nil, err
 	}
-	if d == nil {
+	for isRecorded := d != nil; !isRecorded; {
 		p, err := s.plan(ctx, o.stack, o.rollbackTo, false)
 		if err != nil {
 			return nil, err
@@ -76,7 +77,8 @@ func (s *Server) start(ctx context.Context, requestID []byte, message string, ge
 			return plan, nil
 		}
 		p.record.Id, p.record.Message, p.record.Deployer = x, message, deployerOf(ctx, s.engine.db.Snapshot())
-		if err := s.record(ctx, p.record, o.stack.GetFiles()); err != nil {
+		err = s.record(ctx, p.record, o.stack)
+		if isRecorded = err == nil; !isRecorded && !errors.Is(err, errOutdatedPlan) { // the deadline of the call ends the loop
 			return nil, err
 		}
 	}
@@ -99,19 +101,25 @@ func deploymentID(ctx context.Context, requestID []byte) ([]byte, error) {
 	return sum[:id.Size], nil
 }
 
+// errOutdatedPlan means that the deployment before has created a service during the plan, which the removals lack.
+var errOutdatedPlan = errors.New("the stack has changed during the plan")
+
 // record adds a deployment to the history of its stack, and ends the one before it.
-func (s *Server) record(ctx context.Context, d *modelv1.Deployment, files []*modelv1.StackFile) error {
+func (s *Server) record(ctx context.Context, d *modelv1.Deployment, wanted *controlv1.WantedStack) error {
 	d.State = running
 	for _, step := range d.GetSteps() {
 		step.Status.Changes = storedChanges(step.GetStatus().GetAction(), step.GetStatus().GetChanges())
 	}
-	if err := setSize(d, files); err != nil {
+	if err := setSize(d, wanted.GetFiles()); err != nil {
 		return err
 	}
 	defer s.engine.wake()
 	return s.engine.records.change(ctx, s.control.DB(), func(snap *store.Snapshot) (e edit, err error) {
 		if s.engine.records.get(snap, d.GetId()) != nil { // another attempt of the request was faster
 			return e, nil
+		}
+		if wanted.GetPrune() && !slices.Equal(leftServices(servicesOf(snap, d.GetStack()), wanted), d.GetLeftServices()) {
+			return e, errOutdatedPlan
 		}
 		d.Number = 1
 		for _, other := range s.engine.records.of(snap, d.GetStack()) {
@@ -143,8 +151,16 @@ func (s *Server) CancelDeployment(ctx context.Context, msg *controlv1.CancelDepl
 			e.remove = history
 			return e, nil
 		}
-		return e, checkStackName(snap, msg.GetStack())
+		return e, cmp.Or(checkStackName(snap, msg.GetStack()), checkStackExists(snap, msg.GetStack(), history))
 	})
+}
+
+// checkStackExists returns an error for a stack without a history and without a service.
+func checkStackExists(snap *store.Snapshot, stack string, history []*modelv1.Deployment) error {
+	if len(history) > 0 || len(servicesOf(snap, stack)) > 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "nothing found in stack: %s", stack), `"ctl stack ls" lists them`)
 }
 
 const (
@@ -174,7 +190,7 @@ func (s *Server) AwaitDeployment(ctx context.Context, msg *controlv1.AwaitDeploy
 	d := s.engine.records.get(snap, x)
 	switch {
 	case d == nil && storesDeployments(snap):
-		return nil, rpc.Errorf(errdefs.ErrNotFound, "the deployment does not exist any more, because its stack was removed or has newer deployments")
+		return nil, rpc.Errorf(errdefs.ErrNotFound, "the deployment has ended, because its stack was removed, has changed its team, or has many newer deployments")
 	case d == nil:
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "the deployment has stopped, because its stack was removed or the leader has changed; below feature level 7, a new leader does not continue a deployment"),
 			"deploy the stack again")

@@ -2,7 +2,6 @@ package deployments
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
@@ -36,8 +35,8 @@ func lostAccess(snap *store.Snapshot, d *modelv1.Deployment) string {
 		return "a rule by which user " + by.GetName() + " has logged in was removed"
 	case login == nil && len(by.GetUser()) > 0 && snap.User(id.Of(by.GetUser())) == nil:
 		return "user " + by.GetName() + " was removed"
-	case len(by.GetTeams()) > 0 && !snap.ForTeams(by.GetTeams()).InScope(d.GetStack()):
-		return fmt.Sprintf("the teams of user %s have lost the stack", by.GetName())
+	case hasOtherOwner(snap, d):
+		return "the stack has changed its team"
 	case snap.Cluster().GetCondemnation().GetStartedAt() > d.GetMeta().GetCreatedAt():
 		return "the recovery from a compromised manager has begun"
 	}

@@ -55,11 +55,17 @@ func (e *Engine) Run(ctx context.Context, log *slog.Logger) error {
 	defer runs.Wait()
 	stops, hourly := map[id.ID]context.CancelFunc{}, time.NewTicker(time.Hour)
 	defer hourly.Stop()
-	for {
-		w.Take() // the changes do not matter: the step reads the state
+	for mayHaveOrphans := false; ; {
+		changes, reset := w.Take()
+		mayHaveOrphans = mayHaveOrphans || reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == store.KindTeam })
 		var retry <-chan time.Time
-		if err := e.conclude(ctx); err != nil && ctx.Err() == nil {
-			log.LogAttrs(ctx, slog.LevelWarn, "cannot end a deployment, retrying", slog.Any("err", err))
+		err := e.conclude(ctx)
+		if err == nil && mayHaveOrphans {
+			err = e.removeOrphans(ctx)
+			mayHaveOrphans = err != nil
+		}
+		if err != nil && ctx.Err() == nil {
+			log.LogAttrs(ctx, slog.LevelWarn, "cannot end or delete a deployment, retrying", slog.Any("err", err))
 			retry = time.After(retryPause)
 		}
 		wanted := map[id.ID]bool{}
@@ -83,9 +89,7 @@ func (e *Engine) Run(ctx context.Context, log *slog.Logger) error {
 			e.endNews(nil)
 			return nil
 		case <-hourly.C:
-			if err := e.removeOrphans(ctx); err != nil && ctx.Err() == nil {
-				log.LogAttrs(ctx, slog.LevelWarn, "cannot delete the history of a removed stack", slog.Any("err", err))
-			}
+			mayHaveOrphans = true
 		case <-w.C():
 		case <-e.woken:
 		case <-retry:
@@ -140,6 +144,13 @@ func afterCanaries(snap *store.Snapshot, d *modelv1.Deployment) (modelv1.Deploym
 		return promotion, ""
 	case slices.ContainsFunc(d.GetSteps(), func(s *modelv1.DeploymentStep) bool { return isPostponed(s.GetStatus()) }):
 		return partial, "the canaries are promoted, and the other steps need another deployment"
+	case len(d.GetUncheckedImages()) > 0:
+		return partial, d.GetUncheckedImages()[0]
+	}
+	for _, step := range d.GetSteps() {
+		if step.GetStatus().GetState() == stepPartial {
+			return partial, step.GetStatus().GetMessage()
+		}
 	}
 	return succeeded, ""
 }

@@ -52,7 +52,19 @@ func setSize(d *modelv1.Deployment, files []*modelv1.StackFile) error {
 
 // surplus returns the records that must go so that d fits. all has the others, by stack and number.
 func surplus(snap *store.Snapshot, all []*modelv1.Deployment, d *modelv1.Deployment) (remove []*modelv1.Deployment, err error) {
-	history := slices.DeleteFunc(slices.Clone(all), func(o *modelv1.Deployment) bool { return o.GetStack() != d.GetStack() })
+	var history []*modelv1.Deployment
+	lastSuccess := map[string]*modelv1.Deployment{}
+	for _, o := range all {
+		switch isOwn := o.GetStack() == d.GetStack(); {
+		case isOwn && hasOtherOwner(snap, o):
+			remove = append(remove, o)
+		case isOwn:
+			history = append(history, o)
+		}
+		if isComplete(o) {
+			lastSuccess[o.GetStack()] = o
+		}
+	}
 	for len(history) >= historyLength {
 		i := leastUseful(history)
 		remove, history = append(remove, history[i]), slices.Delete(history, i, i+1)
@@ -71,9 +83,12 @@ func surplus(snap *store.Snapshot, all []*modelv1.Deployment, d *modelv1.Deploym
 	slices.SortStableFunc(rivals, func(a, b *modelv1.Deployment) int {
 		return cmp.Compare(a.GetMeta().GetCreatedAt(), b.GetMeta().GetCreatedAt())
 	})
-	for _, o := range rivals {
-		if total > limit && (o.GetState() != running || o.GetStack() == d.GetStack()) {
-			remove, total = append(remove, o), total-o.GetSize()
+	for _, ofLastSuccesses := range []bool{false, true} { // a rollback needs these most
+		for _, o := range rivals {
+			mayGo := o.GetState() != running || o.GetStack() == d.GetStack()
+			if total > limit && mayGo && (lastSuccess[o.GetStack()] == o) == ofLastSuccesses {
+				remove, total = append(remove, o), total-o.GetSize()
+			}
 		}
 	}
 	if total > limit {
@@ -83,11 +98,15 @@ func surplus(snap *store.Snapshot, all []*modelv1.Deployment, d *modelv1.Deploym
 	return remove, nil
 }
 
-// leastUseful returns the index of the deployment that leaves a full history. That is the oldest one that has only repeated the
-// success before it, or else the oldest one. The last success stays, because a rollback returns to it.
+// leastUseful returns the index of the deployment that leaves a full history. That is the oldest one that was replaced before its
+// first change or has only repeated the success before it, or else the oldest one. The last success stays, because a rollback returns to it.
 func leastUseful(history []*modelv1.Deployment) int {
 	changes := func(s *modelv1.DeploymentStep) bool { return s.GetStatus().GetAction() != keeps }
+	hasChanged := func(s *modelv1.DeploymentStep) bool { return changes(s) && isApplied(s.GetStatus()) }
 	for i := 1; i < len(history)-1; i++ {
+		if history[i].GetState() == replaced && !slices.ContainsFunc(history[i].GetSteps(), hasChanged) {
+			return i
+		}
 		if d := history[i]; isComplete(d) && isComplete(history[i-1]) && !slices.ContainsFunc(d.GetSteps(), changes) && isSameRelease(history[i-1], d) {
 			return i
 		}
@@ -100,8 +119,8 @@ func leastUseful(history []*modelv1.Deployment) int {
 
 // isComplete reports whether a deployment has succeeded, and has given all its services their settings.
 func isComplete(d *modelv1.Deployment) bool {
-	isPostponed := func(s *modelv1.DeploymentStep) bool { return s.GetService() != nil && !isApplied(s.GetStatus()) }
-	return (d.GetState() == succeeded || d.GetState() == partial) && !slices.ContainsFunc(d.GetSteps(), isPostponed)
+	waits := func(s *modelv1.DeploymentStep) bool { return s.GetService() != nil && isPostponed(s.GetStatus()) }
+	return (d.GetState() == succeeded || d.GetState() == partial) && !slices.ContainsFunc(d.GetSteps(), waits)
 }
 
 // isSameRelease reports whether a rollback to a would lead to the same settings and configs as one to b.
@@ -110,20 +129,24 @@ func isSameRelease(a, b *modelv1.Deployment) bool {
 }
 
 func releaseOf(d *modelv1.Deployment) map[string]proto.Message {
-	release := map[string]proto.Message{}
-	for _, step := range d.GetSteps() {
+	release, configs := map[string]proto.Message{}, map[string][]byte{}
+	for _, step := range d.GetSteps() { // the configs come first
+		if step.GetFile().GetKind() == configKind {
+			configs[step.GetName()] = step.GetStatus().GetObject()
+		}
 		s := step.GetService()
-		switch {
-		case step.GetFile().GetKind() == configKind && !step.GetFile().GetExternal():
-			release["config "+step.GetName()] = &modelv1.StepStatus{Object: step.GetStatus().GetObject()}
-		case s != nil && (!servicemode.IsJob(s.GetSpec()) || s.GetSpec().GetSchedule() != nil):
-			release["service "+step.GetName()] = withoutClients(&modelv1.StackService{Spec: s.GetSpec(), Template: s.GetTemplate(), Networks: s.GetNetworks()})
+		if s == nil || servicemode.IsJob(s.GetSpec()) && s.GetSpec().GetSchedule() == nil {
+			continue
+		}
+		release["service "+step.GetName()] = withoutClients(&modelv1.StackService{Spec: s.GetSpec(), Template: s.GetTemplate(), Networks: s.GetNetworks()})
+		for _, r := range s.GetTemplate().GetConfigs() {
+			release["config "+r.GetName()] = &modelv1.FileReference{File: configs[r.GetName()]}
 		}
 	}
 	return release
 }
 
-// removeOrphans deletes the histories of the stacks that have had no service and no deployment for a while.
+// removeOrphans deletes the histories of the stacks that have had no service and no deployment for a while, and those of former owners.
 func (e *Engine) removeOrphans(ctx context.Context) error {
 	return e.records.change(ctx, e.db, func(snap *store.Snapshot) (out edit, _ error) {
 		all, isInUse := e.records.all(snap), map[string]bool{}
@@ -136,7 +159,9 @@ func (e *Engine) removeOrphans(ctx context.Context) error {
 			isInUse[stackOf(svc.GetSpec().GetLabels())] = true
 		}
 		const most = 100 // for one entry of the log; the next call deletes more
-		out.remove = slices.DeleteFunc(all, func(d *modelv1.Deployment) bool { return isInUse[d.GetStack()] })
+		out.remove = slices.DeleteFunc(all, func(d *modelv1.Deployment) bool {
+			return isInUse[d.GetStack()] && (!hasOtherOwner(snap, d) || d.GetState() == running)
+		})
 		out.remove = out.remove[:min(len(out.remove), most)]
 		return out, nil
 	})
@@ -160,6 +185,9 @@ func (e *Engine) NewestRecords(snap *store.Snapshot) (newest []*modelv1.Deployme
 	all := e.records.all(snap)
 	for i, d := range all {
 		if i == len(all)-1 || all[i+1].GetStack() != d.GetStack() {
+			if hasOtherOwner(snap, d) {
+				continue
+			}
 			newest = append(newest, d)
 		}
 	}
@@ -172,7 +200,7 @@ func (s *Server) GetStackHistory(_ context.Context, msg *controlv1.GetStackHisto
 	if err := checkStackName(snap, msg.GetStack()); err != nil {
 		return nil, err
 	}
-	history, resp := s.engine.records.of(snap, msg.GetStack()), &controlv1.GetStackHistoryResponse{}
+	history, resp := s.engine.records.history(snap, msg.GetStack()), &controlv1.GetStackHistoryResponse{}
 	if msg.GetNumber() != 0 {
 		d, err := numbered(history, msg.GetStack(), msg.GetNumber())
 		return &controlv1.GetStackHistoryResponse{Deployments: []*controlv1.DeploymentView{viewOf(d, true)}}, err

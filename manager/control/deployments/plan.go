@@ -65,13 +65,21 @@ func (s *Server) plan(ctx context.Context, wanted *controlv1.WantedStack, rollba
 	for _, svc := range p.wanted.GetServices() {
 		p.services[nameOf(svc)] = svc
 	}
-	left := maps.Clone(p.have)
-	maps.DeleteFunc(left, func(name string, _ *modelv1.Service) bool { return p.services[name] != nil })
+	p.record = &modelv1.Deployment{Stack: wanted.GetName(), RollbackTo: rollbackTo, RegistryAuths: wanted.GetRegistryAuths(),
+		LeftServices: leftServices(p.have, wanted), InactiveServices: wanted.GetInactiveServices(), Team: snap.TeamOf(wanted.GetName()).GetId()}
+	return p, p.planSteps(ctx)
+}
+
+// leftServices returns the names of the services that a stack has, and that its deployment does not know.
+func leftServices(have map[string]*modelv1.Service, wanted *controlv1.WantedStack) []string {
+	left := maps.Clone(have)
+	for _, s := range wanted.GetServices() {
+		delete(left, nameOf(s))
+	}
 	for _, name := range wanted.GetInactiveServices() {
 		delete(left, name)
 	}
-	p.record = &modelv1.Deployment{Stack: wanted.GetName(), RollbackTo: rollbackTo, RegistryAuths: wanted.GetRegistryAuths(), LeftServices: slices.Sorted(maps.Keys(left))}
-	return p, p.planSteps(ctx)
+	return slices.Sorted(maps.Keys(left))
 }
 
 // servicesOf returns the services of a stack by name, without those that are being removed.
@@ -138,6 +146,9 @@ func (p *planner) checkServices() {
 		for _, text := range publishers.Add(s.GetSpec(), s.GetTemplate()) { // in the dry run, another fault of either service would hide it
 			p.fault(below(s.GetPath(), portsKey), "%s", text)
 		}
+		if p.record.GetRollbackTo() != 0 {
+			p.checkSuccessors(s)
+		}
 		old := p.have[nameOf(s)]
 		if old == nil && serviceNamed(p.snap, nameOf(s)) != nil {
 			p.fault(s.GetPath(), "service %s exists, and is not in stack %s", nameOf(s), p.wanted.GetName())
@@ -160,7 +171,6 @@ func (p *planner) planService(ctx context.Context, stack *stack, after *store.Sn
 		p.checkPasswords(after, old, c.update, s.GetPath())
 	}
 	if len(c.keptLimits) > 0 {
-		portspec.LimitsOf(c.keptLimits).Keep(portspec.All(s.GetSpec(), s.GetTemplate())) // a rollback must know them after the port is closed
 		p.warn(below(s.GetPath(), portsKey), "%s", portspec.KeptWarning(c.keptLimits, "x-skep: {from: all}"))
 	}
 	stored := targetOf(p.snap, old)

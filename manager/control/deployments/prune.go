@@ -111,6 +111,15 @@ func withRemovals(services, removals []*plannedStep) (ordered, rest []*plannedSt
 	return ordered, slices.DeleteFunc(removals, func(r *plannedStep) bool { return placed[r] })
 }
 
+// checkSuccessors refuses the rollback of s if a service that was added since has taken over its data. A rollback removes no service.
+func (p *planner) checkSuccessors(s *modelv1.StackService) {
+	for _, name := range p.record.GetLeftServices() {
+		if p.takesData(s, p.have[name]) && !slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), volumespec.AllowsWriters) {
+			p.fault(below(s.GetPath(), "volumes"), "service %s has taken over the data, and a second writer can damage it; first remove that service: ctl service rm %[1]s", name)
+		}
+	}
+}
+
 // takesData reports whether s gets a volume or a host path that it cannot share with another service.
 func (p *planner) takesData(s *modelv1.StackService, from *modelv1.Service) bool {
 	return slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {

@@ -59,9 +59,19 @@ func (r *records) all(snap *store.Snapshot) []*modelv1.Deployment {
 	return byStackAndNumber(slices.AppendSeq(r.inMemory(snap, func(*modelv1.Deployment) bool { return true }), snap.Deployments()))
 }
 
-// of returns the history of a stack, the oldest first.
+// of returns the records of a stack, the oldest first.
 func (r *records) of(snap *store.Snapshot, stack string) []*modelv1.Deployment {
 	return byStackAndNumber(slices.AppendSeq(r.inMemory(snap, func(d *modelv1.Deployment) bool { return d.GetStack() == stack }), snap.DeploymentsOf(stack)))
+}
+
+// history is of without the records of a former owner of the stack.
+func (r *records) history(snap *store.Snapshot, stack string) []*modelv1.Deployment {
+	return slices.DeleteFunc(r.of(snap, stack), func(d *modelv1.Deployment) bool { return hasOtherOwner(snap, d) })
+}
+
+// hasOtherOwner reports whether the stack has changed its team since d. The record has the variables and configs of the former one.
+func hasOtherOwner(snap *store.Snapshot, d *modelv1.Deployment) bool {
+	return !bytes.Equal(snap.TeamOf(d.GetStack()).GetId(), d.GetTeam())
 }
 
 // open returns the deployments that are running or await a promotion.

@@ -3,6 +3,7 @@ package deployments
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -27,7 +28,10 @@ func (s *Server) RollBackStack(ctx context.Context, msg *controlv1.RollBackStack
 		if err := checkStackName(snap, stack); err != nil {
 			return nil, err
 		}
-		history := s.engine.records.of(snap, stack)
+		history := s.engine.records.history(snap, stack)
+		if err := checkStackExists(snap, stack, history); err != nil {
+			return nil, err
+		}
 		target, err := rollbackTarget(history, stack, max(msg.GetNumber(), earlier.GetRollbackTo()))
 		if err != nil {
 			return nil, err
@@ -56,8 +60,12 @@ func rollbackTarget(history []*modelv1.Deployment, stack string, number uint64) 
 	}
 	for _, d := range slices.Backward(history) {
 		newest := history[len(history)-1]
-		if d != newest && isComplete(d) && (!isSameRelease(d, newest) || !isComplete(newest) && hasTriedChanges(newest)) {
+		differs := d != newest && (!isSameRelease(d, newest) || !isComplete(newest) && hasTriedChanges(newest))
+		switch {
+		case differs && isComplete(d):
 			return d, nil
+		case differs && newest.GetRollbackTo() != 0: // a repeated command must not go back a second release
+			return nil, refuse("the stack is rolled back to deployment %d already; to go further back, name the number of a deployment", newest.GetRollbackTo())
 		}
 	}
 	return nil, refuse("its history does not have an earlier deployment that has succeeded with other settings")
@@ -71,6 +79,8 @@ func hasTriedChanges(d *modelv1.Deployment) bool {
 // orderOfRollback returns the stack of the deployment target as a rollback deploys it.
 func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target *modelv1.Deployment) *order {
 	o := &order{rollbackTo: target.GetNumber(), stack: &controlv1.WantedStack{Name: target.GetStack(), ResolveImage: controlv1.ImageResolution_IMAGE_RESOLUTION_NEVER}}
+	o.stack.InactiveServices = slices.Clone(target.GetInactiveServices())
+	limits := limitsSince(snap, history[slices.Index(history, target):])
 	included := map[string]bool{}
 	for _, step := range target.GetSteps() {
 		s := step.GetService()
@@ -82,15 +92,15 @@ func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target
 			o.stack.InactiveServices = append(o.stack.InactiveServices, step.GetName())
 		default:
 			s, included[step.GetName()] = proto.CloneOf(s), true
-			o.keepClients(snap, history, s)
+			o.keepClients(snap, limits, s)
 			o.stack.Services = append(o.stack.Services, s)
 		}
 	}
 	for _, s := range o.stack.GetServices() {
-		// A version that fails must not keep the others from their return, so only the order counts.
+		// A service that is down or fails must not keep the others from their return, so only the order counts.
 		s.DependsOn = slices.DeleteFunc(s.GetDependsOn(), func(on *modelv1.Dependency) bool {
-			on.Optional = true
-			return !included[on.GetService()] || on.GetCondition() == completed || isForPort(&modelv1.Dependency{Path: on.GetPath(), Optional: true})
+			on.Condition, on.Optional = accepted, true
+			return !included[on.GetService()] || isForPort(on)
 		})
 	}
 	for _, step := range target.GetSteps() {
@@ -99,6 +109,11 @@ func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target
 		}
 	}
 	var added []string
+	for _, name := range o.stack.GetInactiveServices() {
+		if run := servicemode.LastRun(serviceNamed(snap, name)); run != nil && run.GetEndedAt() == 0 {
+			o.warn("job %s is still running, and the rollback does not stop it", name)
+		}
+	}
 	for name := range servicesOf(snap, target.GetStack()) {
 		if !included[name] && !slices.Contains(o.stack.GetInactiveServices(), name) {
 			added = append(added, name)
@@ -148,39 +163,80 @@ func (p *planner) checkPasswords(snap *store.Snapshot, old *modelv1.Service, upd
 	}
 }
 
-// keepClients gives each port of s the clients that it has now or, if it is closed, had last. So a rollback never opens a port to
-// more clients.
-func (o *order) keepClients(snap *store.Snapshot, history []*modelv1.Deployment, s *modelv1.StackService) {
-	svc := serviceNamed(snap, nameOf(s))
-	known := portspec.All(svc.GetSpec(), targetOf(snap, svc))
-	for _, d := range slices.Backward(history) {
-		for _, step := range d.GetSteps() {
-			if other := step.GetService(); nameOf(other) == nameOf(s) && isApplied(step.GetStatus()) {
-				known = append(known, portspec.All(other.GetSpec(), other.GetTemplate())...)
-			}
-		}
-	}
-	ports := portspec.All(s.GetSpec(), s.GetTemplate())
-	var narrowed []*modelv1.PublishedPort
+// A knownPort is a port that a service of the stack has, or has had with a limit.
+type knownPort struct {
+	*modelv1.PublishedPort
+	service string
+}
+
+func knownPorts(service string, ports []*modelv1.PublishedPort) (all []knownPort) {
 	for _, p := range ports {
-		i := slices.IndexFunc(known, func(k *modelv1.PublishedPort) bool { return isSameEntrance(k, p) })
-		if i < 0 || !portspec.IsLimited(known[i]) {
-			continue
-		}
-		now, then := []*modelv1.PublishedPort{{From: known[i].GetFrom()}}, []*modelv1.PublishedPort{{From: p.GetFrom()}}
-		if portspec.Closes(then, now) {
-			p.From, narrowed = slices.Clone(known[i].GetFrom()), append(narrowed, p)
+		all = append(all, knownPort{p, service})
+	}
+	return all
+}
+
+// limitsSince returns the present ports of a stack, and then the limited ones in some of its deployments, the newest first.
+func limitsSince(snap *store.Snapshot, deployments []*modelv1.Deployment) (all []knownPort) {
+	services := servicesOf(snap, deployments[0].GetStack())
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		all = append(all, knownPorts(name, portspec.All(services[name].GetSpec(), targetOf(snap, services[name])))...)
+	}
+	for _, d := range slices.Backward(deployments) {
+		for _, step := range d.GetSteps() {
+			all = append(all, knownPorts(step.GetName(), step.GetStatus().GetLimitedPorts())...)
 		}
 	}
-	if len(narrowed) > 0 {
+	return all
+}
+
+// limitedPorts returns the ports for the status of a step that leads from some ports to others.
+func limitedPorts(before, after []*modelv1.PublishedPort) []*modelv1.PublishedPort {
+	isOpen := map[portspec.Port]bool{}
+	for _, p := range after {
+		isOpen[portspec.Of(p)] = true
+	}
+	closed := slices.DeleteFunc(slices.Clone(before), func(p *modelv1.PublishedPort) bool { return isOpen[portspec.Of(p)] })
+	_, limited := portspec.SplitLimited(slices.Concat(after, closed))
+	return limited
+}
+
+// keepClients narrows the ports of s, and warns of each port whose clients differ from what the user may expect.
+func (o *order) keepClients(snap *store.Snapshot, known []knownPort, s *modelv1.StackService) {
+	ports := portspec.All(s.GetSpec(), s.GetTemplate())
+	if narrowed := narrow(nameOf(s), ports, known); len(narrowed) > 0 {
 		o.warn("service %s: %s, because a rollback does not widen a limit", nameOf(s), portspec.DescribeLimits(narrowed))
+	}
+	svc := serviceNamed(snap, nameOf(s))
+	present := knownPorts(nameOf(s), portspec.All(svc.GetSpec(), targetOf(snap, svc)))
+	opened := slices.DeleteFunc(ports, func(p *modelv1.PublishedPort) bool {
+		return portspec.IsLimited(p) || firstEntrance(nameOf(s), p, present) != nil
+	})
+	if len(opened) > 0 { // the history does not know a limit that someone has set and closed by hand
+		o.warn("service %s publishes %s again, to all clients", nameOf(s), portspec.List(opened))
 	}
 }
 
-// isSameEntrance reports whether two ports lead to the same port of the containers, or have the same published one.
-func isSameEntrance(a, b *modelv1.PublishedPort) bool {
-	sameProtocol := portspec.Of(a).UDP == portspec.Of(b).UDP
-	return sameProtocol && (a.GetTarget() == b.GetTarget() || a.GetPublished() != 0 && a.GetPublished() == b.GetPublished())
+// narrow gives each port of a service the clients of the first known port with its entrance, unless it has fewer. It returns these ports.
+func narrow(service string, ports []*modelv1.PublishedPort, known []knownPort) (narrowed []*modelv1.PublishedPort) {
+	for _, p := range ports {
+		k := firstEntrance(service, p, known)
+		if portspec.IsLimited(k) && portspec.Closes([]*modelv1.PublishedPort{{From: p.GetFrom()}}, []*modelv1.PublishedPort{{From: k.GetFrom()}}) {
+			p.From, narrowed = slices.Clone(k.GetFrom()), append(narrowed, p)
+		}
+	}
+	return narrowed
+}
+
+// firstEntrance returns the first known port that leads to the same port of the service's containers as p, or has its published port.
+func firstEntrance(service string, p *modelv1.PublishedPort, known []knownPort) *modelv1.PublishedPort {
+	for _, k := range known {
+		sameTarget, samePublished := k.service == service && k.GetTarget() == p.GetTarget(), p.GetPublished() != 0 && k.GetPublished() == p.GetPublished()
+		if portspec.Of(k.PublishedPort).UDP == portspec.Of(p).UDP && (sameTarget || samePublished) {
+			return k.PublishedPort
+		}
+	}
+	return nil
 }
 
 // withoutClients returns s without the limits of its ports, which a rollback does not restore.

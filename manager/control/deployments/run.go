@@ -66,8 +66,8 @@ type run struct {
 // carryOut runs a deployment until it has ended, or ctx ends. After an error, it begins again with the record.
 func (e *Engine) carryOut(ctx context.Context, d *modelv1.Deployment, log *slog.Logger) {
 	defer e.wake()
-	for progressAt := time.Now(); ; {
-		r := &run{engine: e, progressAt: progressAt}
+	for progressAt, mostDone := time.Now(), map[int]uint64{}; ; {
+		r := &run{engine: e, progressAt: progressAt, mostDone: mostDone}
 		err := r.run(ctx, d.GetId())
 		if err == nil || errors.Is(err, errEnded) || ctx.Err() != nil {
 			return
@@ -152,7 +152,7 @@ func (r *run) awaitObjects(ctx context.Context, deployment []byte) (*modelv1.Dep
 func (r *run) load() {
 	r.stack = newStack(r.control, r.control.DB().Snapshot(), r.d)
 	r.unsaved, r.stepOf, r.obstacles, r.causes = map[int]bool{}, map[string]int{}, map[string][]int{}, map[int]string{}
-	r.trackers, r.stale, r.mostDone = map[int]*convergence.Tracker{}, map[id.ID]bool{}, map[int]uint64{}
+	r.trackers, r.stale = map[int]*convergence.Tracker{}, map[id.ID]bool{}
 	for i, step := range r.d.GetSteps() {
 		status := step.GetStatus()
 		r.statuses, r.turn = append(r.statuses, status), max(r.turn, status.GetTurn())
@@ -208,7 +208,11 @@ func (r *run) save(ctx context.Context) (hasEnded bool, err error) {
 	p := &modelv1.DeploymentProgress{Deployment: r.d.GetId(), Steps: r.unsavedSteps()}
 	if hasEnded = state != running; hasEnded {
 		p.State, p.Reason = state, reason
-		ctx = asDeployer(ctx, r.d.GetDeployer(), controlv1.Control_DeployStack_FullMethodName) // the audit trail gets the result
+		method := controlv1.Control_DeployStack_FullMethodName
+		if r.stack.isRollback {
+			method = controlv1.Control_RollBackStack_FullMethodName
+		}
+		ctx = asDeployer(ctx, r.d.GetDeployer(), method) // the audit trail gets the result
 	}
 	if hasEnded || len(p.GetSteps()) > 0 {
 		err = r.engine.records.advance(ctx, r.engine.db, p)

@@ -150,6 +150,8 @@ func (r *run) lookAt(ctx context.Context, i int, hasChanged bool) {
 	next := withState(status, state, "", "")
 	if errors.As(cause, new(*convergence.RunError)) { // a run by hand would not continue the deployment
 		next = withState(status, state, cause.Error(), `"ctl service logs `+t.Name+`" shows why; the next deployment runs the job again`)
+	} else if errors.Is(cause, convergence.ErrRemoved) {
+		next = withState(status, state, cause.Error(), "deploy the stack again")
 	} else if cause != nil {
 		next = withState(status, state, cause.Error(), convergence.HintOf(cause, t.Name))
 	}

@@ -135,6 +135,9 @@ func (s *stack) updateRequest(snap *store.Snapshot, old *modelv1.Service, wanted
 		spec = complete
 	}
 	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
+	if s.isRollback { // someone can have narrowed a limit since the plan
+		narrow(was.GetName(), portspec.All(spec, template), knownPorts(was.GetName(), portspec.All(was, wasTemplate)))
+	}
 	request := &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: id.Of(old.GetId()).String(), Version: old.GetMeta().GetVersion(),
 		Spec: spec, Template: template, RegistryAuth: authFor(s.auths, template.GetContainer().GetImage()), Stack: s.contexts[nameOf(wanted)]}
 	if !maps.Equal(networkSettings(snap, wasTemplate), membershipSettings(wanted)) {

@@ -89,8 +89,9 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		tasks := e.currentTasks(svc)
 		live := liveTasks(snap, id.Of(svc.GetId()))
 		s.askNodes(ctx, e, unsettledTasks(snap, id.Of(svc.GetId())), tasks, live, nodesToCheck(snap, svc, tasks))
+		e.deployments = s.cfg.Deployments(snap)
 		e.service(svc, tasks)
-		e.openChanges(s.cfg.Deployments(snap), svc)
+		e.openChanges(e.deployments, svc)
 		e.shortages(live)
 		s.explainCommits(ctx, e)
 	case t != nil:
@@ -202,12 +203,14 @@ func (s *Server) networkFaults(ctx context.Context, snap *store.Snapshot, nodes 
 
 // An explainer collects the reasons why an object is not as it should be.
 type explainer struct {
-	snap    *store.Snapshot
-	preview *reconcile.Preview
-	pulls   nodes.Progress
-	faults  map[id.ID][]string // of the container networks, by node
-	silent  map[id.ID]string   // errors of the nodes that did not answer
-	found   []finding
+	// deployments has the newest one of each stack, if the object is a service.
+	deployments []*modelv1.Deployment
+	snap        *store.Snapshot
+	preview     *reconcile.Preview
+	pulls       nodes.Progress
+	faults      map[id.ID][]string // of the container networks, by node
+	silent      map[id.ID]string   // errors of the nodes that did not answer
+	found       []finding
 	// status is that of the service that is explained, with its slots.
 	status *controlv1.ServiceStatus
 

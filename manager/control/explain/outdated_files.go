@@ -24,6 +24,9 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 		stored := fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt()))
 		stack := f.Current.GetSpec().GetLabels()[clusterspec.StackLabel]
 		inSameStack := stack != "" && stack == svc.GetSpec().GetLabels()[clusterspec.StackLabel]
+		if inSameStack && e.isDeploying(stack) { // openChanges says that the deployment waits
+			continue
+		}
 		if f.Current.GetDeployed() && inSameStack && shell.IsVisible(stack) {
 			e.add(rankDegraded, text, "ctl stack deploy -c FILE "+shell.Quote(stack), stored,
 				"the last deployment has not reached the service, or was rolled back; if the data of that deployment is wrong, correct the file first")
@@ -41,4 +44,11 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 		e.add(rankDegraded, text, command, stored,
 			"if the data of the current version is wrong, replace it instead: "+rotate)
 	}
+}
+
+// isDeploying reports whether a deployment of the stack is running.
+func (e *explainer) isDeploying(stack string) bool {
+	return slices.ContainsFunc(e.deployments, func(d *modelv1.Deployment) bool {
+		return d.GetStack() == stack && d.GetState() == modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING
+	})
 }

@@ -349,9 +349,13 @@ type Deployment struct {
 	// Says for each tag whose registry has not answered that it may have a newer image.
 	UncheckedImages []string `protobuf:"bytes,14,rep,name=unchecked_images,json=uncheckedImages,proto3" json:"unchecked_images,omitempty"`
 	// The bytes with which the record and its configs count against the limit of the histories.
-	Size          uint64 `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Size uint64 `protobuf:"varint,15,opt,name=size,proto3" json:"size,omitempty"`
+	// Id of the team that has owned the stack. Empty: none. Another owner does not get the record.
+	Team []byte `protobuf:"bytes,16,opt,name=team,proto3" json:"team,omitempty"`
+	// Names of the services that belong to the stack, and that the deployment leaves as they are.
+	InactiveServices []string `protobuf:"bytes,17,rep,name=inactive_services,json=inactiveServices,proto3" json:"inactive_services,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Deployment) Reset() {
@@ -487,6 +491,20 @@ func (x *Deployment) GetSize() uint64 {
 		return x.Size
 	}
 	return 0
+}
+
+func (x *Deployment) GetTeam() []byte {
+	if x != nil {
+		return x.Team
+	}
+	return nil
+}
+
+func (x *Deployment) GetInactiveServices() []string {
+	if x != nil {
+		return x.InactiveServices
+	}
+	return nil
 }
 
 // A Deployer is the caller with whose permissions the leader makes the changes of a deployment.
@@ -1258,7 +1276,9 @@ type StepStatus struct {
 	Hint     string   `protobuf:"bytes,10,opt,name=hint,proto3" json:"hint,omitempty"`
 	Warnings []string `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The service needs a promotion after the step.
-	Canaries      bool `protobuf:"varint,12,opt,name=canaries,proto3" json:"canaries,omitempty"`
+	Canaries bool `protobuf:"varint,12,opt,name=canaries,proto3" json:"canaries,omitempty"`
+	// The ports with a limit that the service has after the step, or that the step has closed. A rollback keeps these limits.
+	LimitedPorts  []*PublishedPort `protobuf:"bytes,13,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1375,6 +1395,13 @@ func (x *StepStatus) GetCanaries() bool {
 		return x.Canaries
 	}
 	return false
+}
+
+func (x *StepStatus) GetLimitedPorts() []*PublishedPort {
+	if x != nil {
+		return x.LimitedPorts
+	}
+	return nil
 }
 
 // A SettingChange is a setting that a step adds, changes or removes. It never has the value of an environment variable, or a password.
@@ -1658,7 +1685,7 @@ var File_skep_model_v1_deployment_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\n" +
-	"\x1eskep/model/v1/deployment.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa9\x04\n" +
+	"\x1eskep/model/v1/deployment.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xea\x04\n" +
 	"\n" +
 	"Deployment\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
@@ -1677,7 +1704,9 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\rleft_services\x18\f \x03(\tR\fleftServices\x12B\n" +
 	"\x0eregistry_auths\x18\r \x03(\v2\x1b.skep.model.v1.RegistryAuthR\rregistryAuths\x12)\n" +
 	"\x10unchecked_images\x18\x0e \x03(\tR\x0funcheckedImages\x12\x12\n" +
-	"\x04size\x18\x0f \x01(\x04R\x04size\"\xcf\x01\n" +
+	"\x04size\x18\x0f \x01(\x04R\x04size\x12\x12\n" +
+	"\x04team\x18\x10 \x01(\fR\x04team\x12+\n" +
+	"\x11inactive_services\x18\x11 \x03(\tR\x10inactiveServices\"\xcf\x01\n" +
 	"\bDeployer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12+\n" +
@@ -1733,7 +1762,7 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"depends_on\x18\x02 \x03(\v2\x19.skep.model.v1.DependencyR\tdependsOn\"H\n" +
 	"\x0eServiceRemoval\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1c\n" +
-	"\tobstructs\x18\x02 \x03(\tR\tobstructs\"\xa6\x03\n" +
+	"\tobstructs\x18\x02 \x03(\tR\tobstructs\"\xe9\x03\n" +
 	"\n" +
 	"StepStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.StepStateR\x05state\x121\n" +
@@ -1748,7 +1777,8 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\x04hint\x18\n" +
 	" \x01(\tR\x04hint\x12\x1a\n" +
 	"\bwarnings\x18\v \x03(\tR\bwarnings\x12\x1a\n" +
-	"\bcanaries\x18\f \x01(\bR\bcanaries\"\x84\x01\n" +
+	"\bcanaries\x18\f \x01(\bR\bcanaries\x12A\n" +
+	"\rlimited_ports\x18\r \x03(\v2\x1c.skep.model.v1.PublishedPortR\flimitedPorts\"\x84\x01\n" +
 	"\rSettingChange\x121\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.skep.model.v1.StepActionR\x06action\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1848,6 +1878,7 @@ var file_skep_model_v1_deployment_proto_goTypes = []any{
 	(*FileSpec)(nil),           // 26: skep.model.v1.FileSpec
 	(*ServiceSpec)(nil),        // 27: skep.model.v1.ServiceSpec
 	(*TaskTemplate)(nil),       // 28: skep.model.v1.TaskTemplate
+	(*PublishedPort)(nil),      // 29: skep.model.v1.PublishedPort
 }
 var file_skep_model_v1_deployment_proto_depIdxs = []int32{
 	20, // 0: skep.model.v1.Deployment.meta:type_name -> skep.model.v1.Meta
@@ -1877,15 +1908,16 @@ var file_skep_model_v1_deployment_proto_depIdxs = []int32{
 	4,  // 24: skep.model.v1.StepStatus.action:type_name -> skep.model.v1.StepAction
 	16, // 25: skep.model.v1.StepStatus.changes:type_name -> skep.model.v1.SettingChange
 	17, // 26: skep.model.v1.StepStatus.goal:type_name -> skep.model.v1.ServiceGoal
-	4,  // 27: skep.model.v1.SettingChange.action:type_name -> skep.model.v1.StepAction
-	19, // 28: skep.model.v1.DeploymentProgress.steps:type_name -> skep.model.v1.StepProgress
-	0,  // 29: skep.model.v1.DeploymentProgress.state:type_name -> skep.model.v1.DeploymentState
-	15, // 30: skep.model.v1.StepProgress.status:type_name -> skep.model.v1.StepStatus
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	29, // 27: skep.model.v1.StepStatus.limited_ports:type_name -> skep.model.v1.PublishedPort
+	4,  // 28: skep.model.v1.SettingChange.action:type_name -> skep.model.v1.StepAction
+	19, // 29: skep.model.v1.DeploymentProgress.steps:type_name -> skep.model.v1.StepProgress
+	0,  // 30: skep.model.v1.DeploymentProgress.state:type_name -> skep.model.v1.DeploymentState
+	15, // 31: skep.model.v1.StepProgress.status:type_name -> skep.model.v1.StepStatus
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_deployment_proto_init() }

@@ -204,7 +204,7 @@ type Policy struct {
 	Records bool `protobuf:"varint,8,opt,name=records,proto3" json:"records,omitempty"`
 	// The users of teams may call the method, for the objects of the teams in which they have the permission.
 	Teams bool `protobuf:"varint,9,opt,name=teams,proto3" json:"teams,omitempty"`
-	// A cheap read at the leader, which does not count against the rate of a team.
+	// A cheap read at the leader, which does not count against the rate of a team and is not logged.
 	Unmetered     bool `protobuf:"varint,10,opt,name=unmetered,proto3" json:"unmetered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1,0 +1,227 @@
+package cli_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/filespec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// clientsOf returns each published port of a service with its limit.
+func (s stackSwarm) clientsOf(service string) (all []string) {
+	for _, p := range s.View(service).GetService().GetSpec().GetPorts() {
+		all = append(all, fmt.Sprint(p.GetPublished(), p.GetFrom()))
+	}
+	return all
+}
+
+func TestARollbackDoesNotStartASecondWriterOfAVolume(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		f := func(n string) string {
+			return s.file("services: {"+n+": {image: app, volumes: ['data:/d'], deploy: {placement: {constraints: [node.hostname==dev02]}}}}\nvolumes: {data: {}}", "--prune -q")
+		}
+		s.Ctl(f("db"))
+		s.Ctl(f("postgres"))
+		s.Want("stack rollback s", 1, "service s_postgres has taken over the data")
+		s.Ctl("service rm s_postgres")
+		s.Ctl("stack rollback s")
+	})
+}
+
+func TestARollbackReturnsToAPromotedReleaseWithDependents(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		f := func(v string, canary string) string {
+			return s.Deploy("api: {image: app, environment: [V="+v+"], deploy: {replicas: 2, update_config: {monitor: 1ms}}"+canary+"}", "proxy: {image: app, depends_on: {api: {condition: service_healthy}}}") + " -q"
+		}
+		const c = ", x-skep: {canary: 1}"
+		s.Ctl(f("1", c))
+		for _, v := range []string{"2", "3", "4"} {
+			s.Ctl(f(v, c))
+			s.Ctl("service promote s_api")
+			time.Sleep(time.Minute)
+		}
+		s.Ctl("stack rollback -q s")
+		s.wantRelease("s_api", "3")
+	})
+}
+
+func TestARollbackKeepsTheLimitOfAPortThatHasMoved(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(s.Deploy("web: {image: app, ports: ['8080:80']}", "proxy: {image: app}"))
+		s.Ctl(s.Deploy("web: {image: app}", "proxy: {image: app, ports: [{published: 8080, target: 80, x-skep: {from: 10.1.0.0/16}}]}"))
+		s.Ctl("stack rollback -q s")
+		if got := s.clientsOf("s_web"); !slices.Contains(got, "8080 [10.1.0.0/16]") {
+			t.Errorf("got the ports %q, want 8080 with the limit 10.1.0.0/16", got)
+		}
+	})
+}
+
+func TestAStepKeepsALimitThatWasNarrowedAfterThePlan(t *testing.T) {
+	for _, rollback := range []bool{true, false} {
+		t.Run(fmt.Sprint("rollback=", rollback), func(t *testing.T) {
+			inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+				f := func(v, port string) string {
+					return s.Deploy("db: {image: app, environment: [V="+v+"], deploy: {update_config: {monitor: 20s}}}", "web: {image: app, environment: [V="+v+"], ports: ["+port+"], depends_on: {db: {condition: service_healthy}}}") + " -q --timeout 5m"
+				}
+				s.Ctl(f("1", "{published: 8080, target: 80, x-skep: {from: 10.0.0.0/8}}"))
+				if rollback {
+					s.Ctl(f("2", "{published: 8080, target: 80, x-skep: {from: 10.0.0.0/8}}"))
+					s.Ctl("stack rollback -d s")
+				} else {
+					s.Ctl(f("2", "'8080:80'") + " -d")
+				}
+				s.Ctl("service update -d --publish-add published=8080,target=80,from=10.1.0.0/16 s_web")
+				time.Sleep(3 * time.Minute)
+				if got := s.clientsOf("s_web"); !slices.Contains(got, "8080 [10.1.0.0/16]") {
+					t.Errorf("got the ports %q, want 8080 with the limit 10.1.0.0/16", got)
+				}
+			})
+		})
+	}
+}
+
+func TestTheNextTeamOfAStackDoesNotGetItsHistory(t *testing.T) {
+	inStackSwarm(t, clitest.Config{CA: true}, func(s stackSwarm) {
+		s.Ctl("team create --stack s --stack other shop")
+		s.Ctl("team create blog")
+		ann, bob := s.member("ann", "shop", modelv1.UserRole_USER_ROLE_OPERATOR), s.member("bob", "blog", modelv1.UserRole_USER_ROLE_OPERATOR)
+		check(t, runAs(ann, s.Deploy("web: {image: app, environment: [KEY=hush-of-shop]}")), 0, "")
+		check(t, runAs(ann, "service rm s_web"), 0, "")
+		time.Sleep(time.Minute)
+		s.Ctl("network rm s_default")
+		s.Ctl("team update --stack-rm s shop")
+		s.Ctl("team update --stack s blog")
+		check(t, runAs(bob, "stack rollback -q s 1"), 1, "", "nothing found in stack")
+		if r := runAs(bob, "service inspect s_web"); strings.Contains(r.Out, "hush-of-shop") {
+			t.Error("bob reads the variable of the former team")
+		}
+	})
+}
+
+func TestPruneKeepsAServiceThatHasMovedToAnotherStack(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(s.Deploy("old: {image: app}"))
+		s.Ctl(s.heldRelease("1", "-d --prune"))
+		s.Ctl("service update -d --label-add com.docker.stack.namespace=other s_old")
+		s.letMigrate()
+		time.Sleep(time.Minute)
+		if s.Snapshot().ServiceByName("s_old") == nil {
+			t.Error("the service was removed")
+		}
+	})
+}
+
+func TestTheHistoryOfAnotherStackDoesNotPushOutTheLastSuccess(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl("team create --stack s --stack big shop")
+		s.Ctl(s.Deploy("web: {image: app, environment: [V=1]}"))
+		for range 9 {
+			s.Ctl(s.withConfigs("big", (4<<20)/filespec.MaxConfigBytes))
+		}
+		s.Want(s.Deploy("web: {image: app, command: [missing], environment: [V=2]}"), 1)
+		s.Want("stack rollback s", 0, "returns to deployment 1")
+	})
+}
+
+func TestADependencyThatIsDownDoesNotDelayARollback(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl("node update --label-add db=yes dev02")
+		f := func(v string) string {
+			return s.Deploy("db: {image: app, deploy: {placement: {constraints: [node.labels.db==yes]}}}", "web: {image: app, environment: [V="+v+"], depends_on: {db: {condition: service_healthy}}}")
+		}
+		s.Ctl(f("1"))
+		s.Ctl(f("2"))
+		s.PowerOff(2)
+		time.Sleep(2 * time.Minute)
+		s.Want("stack rollback --timeout 1m s", 1, "s_db: ")
+		s.wantRelease("s_web", "1")
+	})
+}
+
+func TestPruneRemovesWhatTheOlderDeploymentCreatesDuringThePlan(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Registry.Push("slow:1", clitest.Image{Digest: digestOf("1")})
+		s.Ctl(s.Deploy("a: {image: 'slow:1'}"))
+		s.Ctl(s.heldRelease("1", "-d"))
+		s.Registry.Push("slow:1", clitest.Image{Silent: true})
+		end := s.background(s.Deploy("a: {image: 'slow:1'}") + " --prune -q")
+		s.letMigrate()
+		check(t, end(), 4, "Removing service s_web")
+		time.Sleep(time.Minute)
+		s.wantRelease("s_web", "")
+	})
+}
+
+func TestAPartialDeploymentStaysPartialAfterItsPromotion(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Registry.Push("slow:1", clitest.Image{Digest: digestOf("1")})
+		f := func(v string) string {
+			return s.Deploy("a: {image: 'slow:1'}", "api: {image: app, environment: [V="+v+"], deploy: {replicas: 2}, x-skep: {canary: 1}}") + " -q"
+		}
+		s.Ctl(f("1"))
+		s.Registry.Push("slow:1", clitest.Image{Unreachable: true})
+		s.Want(f("2"), 4)
+		s.Ctl("service promote s_api")
+		time.Sleep(time.Minute)
+		s.wantStates("succeeded", "partial")
+	})
+}
+
+func TestARollbackDoesNotStartASecondWriterOfAHostPath(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		f := func(n string) string {
+			return s.file("services: {"+n+": {image: app, volumes: ['/srv/pg:/d'], deploy: {placement: {constraints: [node.hostname==dev02]}}}}", "--prune -q")
+		}
+		s.Ctl(f("db"))
+		s.Ctl(f("postgres"))
+		s.Want("stack rollback s", 1, "service s_postgres has taken over the data")
+		s.Ctl("service rm s_postgres")
+		s.Ctl("stack rollback s")
+	})
+}
+
+func TestAMigrationSurvivesAShortSilenceOfItsNode(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl("node update --label-add m=yes dev02")
+		s.Ctl(s.file(releaseText("1", "serve", "node.labels.m==yes"), "-d"))
+		time.Sleep(10 * time.Second)
+		s.Ctl(s.file(releaseText("2", "complete", ""), "-d"))
+		s.Silence(2)
+		time.Sleep(5 * time.Second)
+		s.PowerOn(2)
+		time.Sleep(20 * time.Second)
+		s.wantRuns("s_migrate", 1)
+	})
+}
+
+func TestARollbackKeepsTheLimitOfAPrunedService(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(s.Deploy("web: {image: app, ports: ['8080:80']}", "a: {image: app}"))
+		s.Ctl("service update --publish-add published=8080,target=80,from=10.1.0.0/16 s_web")
+		s.Ctl(s.Deploy("a: {image: app}") + " --prune")
+		s.Ctl("stack rollback -q s")
+		if got := s.clientsOf("s_web"); !slices.Contains(got, "8080 [10.1.0.0/16]") {
+			t.Errorf("got the ports %q, want 8080 with the limit 10.1.0.0/16", got)
+		}
+	})
+}
+
+func TestARepeatedRollbackOfAFailureDoesNotGoFurtherBack(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(s.release("1"))
+		s.Ctl(s.release("2"))
+		s.Want(s.file(releaseText("3", "crash", "")), 1, `"ctl stack rollback s" returns to the last success`)
+		s.Want("stack rollback s", 0, "returns to deployment 2")
+		s.Want("stack rollback s", 1, "rolled back to deployment 2 already")
+		s.wantRelease("s_web", "2")
+		if r := s.Want("stack rollback s 4", 0); strings.Contains(r.Err, "service rm") {
+			t.Errorf("the rollback to a rollback takes the job for a new service: %v", r)
+		}
+		s.Want("stack rollback shpo", 1, "nothing found in stack: shpo")
+	})
+}
