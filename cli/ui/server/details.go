@@ -188,7 +188,7 @@ func readHistory(ctx context.Context, api controlv1.ControlClient, req view.Requ
 // historyVersion changes when a deployment of a stack begins or ends, and when the leader is back.
 func historyVersion(req view.Request) string {
 	d := req.Swarm.Deployment(req.Ref)
-	return fmt.Sprint(d.GetId(), d.GetState(), req.Swarm.Contact)
+	return fmt.Sprintf("%x %v %v", d.GetId(), d.GetState(), req.Swarm.Contact)
 }
 
 func deploymentDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
