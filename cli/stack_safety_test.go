@@ -1,7 +1,10 @@
 package cli_test
 
 import (
+	"context"
+	"crypto/sha256"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +12,9 @@ import (
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/testenv"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -223,5 +229,68 @@ func TestARepeatedRollbackOfAFailureDoesNotGoFurtherBack(t *testing.T) {
 			t.Errorf("the rollback to a rollback takes the job for a new service: %v", r)
 		}
 		s.Want("stack rollback shpo", 1, "nothing found in stack: shpo")
+	})
+}
+
+// putUnstoredConfig leaves the record of a deployment as a leader does that fails before it has stored the config s_page.
+func (s stackSwarm) putUnstoredConfig(id []byte) {
+	file := &modelv1.StackFile{Kind: modelv1.FileKind_FILE_KIND_CONFIG, Spec: &modelv1.FileSpec{Name: "s_page"}}
+	s.Do(&logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: &modelv1.Deployment{
+		Id: id, Stack: "s", Number: 1, State: modelv1.DeploymentState_DEPLOYMENT_STATE_RUNNING, Deployer: &modelv1.Deployer{Name: "uid:0"},
+		Steps: []*modelv1.DeploymentStep{{Name: "s_page", Wanted: &modelv1.DeploymentStep_File{File: file}, Status: &modelv1.StepStatus{Action: modelv1.StepAction_STEP_ACTION_CREATE}}},
+	}}})
+}
+
+func TestARepeatedRequestStoresTheDataThatALostLeaderHasNot(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		clitest.OnRequest(s.Swarm, func(_ context.Context, req *controlv1.DeployStackRequest) error {
+			id := sha256.Sum256(fmt.Appendf(slices.Clone(req.GetRequestId()), "user:uid:%d", os.Getuid()))
+			s.putUnstoredConfig(id[:16])
+			return nil
+		})
+		s.Ctl(webWithPage(s.Swarm, "1", ""))
+		s.wantStates("succeeded")
+		if data := s.Snapshot().NamedFile(modelv1.FileKind_FILE_KIND_CONFIG, "s_page").GetData(); string(data) != "1" {
+			t.Errorf("got the config %q, want the data of the request", data)
+		}
+	})
+}
+
+func TestADeploymentWithoutItsDataFailsAndLeavesTheHistoryAfterADay(t *testing.T) {
+	testenv.Slow(t)
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.putUnstoredConfig([]byte("the first record"))
+		time.Sleep(6 * time.Minute)
+		s.wantStates("failed")
+		s.Ctl(s.Deploy("web: {image: app, deploy: {replicas: 0}}") + "hop")
+		time.Sleep(26 * time.Hour)
+		s.Want("stack history s", 1, "nothing found in stack: s")
+		s.Ctl("stack history shop 1")
+	})
+}
+
+func TestEachAuditRecordOfADeploymentNamesAnObject(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(webWithPage(s.Swarm, "1", ""))
+		s.Ctl(webWithPage(s.Swarm, "2", ""))
+		s.Ctl("stack rollback s")
+		s.Ctl("stack rm s")
+		for action, want := range map[string]int{"DeployStack": 4, "RollBackStack": 2, "CancelDeployment": 1} {
+			records := strings.Split(strings.TrimSpace(s.Ctl("audit ls --format json --action "+action)), "\n")
+			if len(records) != want || slices.ContainsFunc(records, func(r string) bool { return !strings.Contains(r, "number ") }) {
+				t.Errorf("%s: got the records %q, want %d with a number", action, records, want)
+			}
+		}
+	})
+}
+
+func TestExplainDoesNotAdviseADeploymentWhileOneRuns(t *testing.T) {
+	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+		s.Ctl(webWithPage(s.Swarm, "1", ""))
+		s.Ctl(s.file(`configs: {page: {content: "2"}}
+services: {db: {image: app, command: [hang]}, web: {image: app, configs: [page], depends_on: {db: {condition: service_healthy}}}}`, "-d"))
+		if out := s.RunLine("explain s_web").Out; strings.Contains(out, "ctl stack deploy") || !strings.Contains(out, "deployment 2") {
+			t.Errorf("got %s\nwant only that deployment 2 waits", out)
+		}
 	})
 }
