@@ -359,6 +359,7 @@ func TestAtLevel7ADeploymentMovesTheLabelsOfAJobWithoutARun(t *testing.T) {
 func TestADeploymentWaitsForARunOnANodeThatIsOutOfContact(t *testing.T) {
 	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
 		s.Ctl(s.file(releaseText("1", "complete", "node.hostname==dev03"), "-d"))
+		time.Sleep(clitest.StepTime / 2) // a look at the time of a step can miss a state
 		s.Await("the start of the migration", func() bool {
 			return slices.ContainsFunc(slices.Collect(s.Snapshot().Tasks()), func(t *store.Task) bool { return t.Observed == taskstate.Starting })
 		})

@@ -33,7 +33,7 @@ func TestARollbackDoesNotStartASecondWriterOfAVolume(t *testing.T) {
 		}
 		s.Ctl(f("db"))
 		s.Ctl(f("postgres"))
-		s.Want("stack rollback s", 1, "service s_postgres has taken over the data")
+		s.Want("stack rollback s", 1, "the data of service s_postgres, which a rollback does not remove")
 		s.Ctl("service rm s_postgres")
 		s.Ctl("stack rollback s")
 	})
@@ -185,7 +185,7 @@ func TestARollbackDoesNotStartASecondWriterOfAHostPath(t *testing.T) {
 		}
 		s.Ctl(f("db"))
 		s.Ctl(f("postgres"))
-		s.Want("stack rollback s", 1, "service s_postgres has taken over the data")
+		s.Want("stack rollback s", 1, "the data of service s_postgres, which a rollback does not remove")
 		s.Ctl("service rm s_postgres")
 		s.Ctl("stack rollback s")
 	})

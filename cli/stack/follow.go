@@ -234,6 +234,9 @@ func (f *follower) result(detaches bool) error {
 	}
 	state := f.d.GetState()
 	isStopped := state == modelv1.DeploymentState_DEPLOYMENT_STATE_CANCELLED || state == modelv1.DeploymentState_DEPLOYMENT_STATE_REPLACED
+	if state == modelv1.DeploymentState_DEPLOYMENT_STATE_PARTIAL && errors.Join(errs...) == nil && !detaches {
+		errs = append(errs, &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New(f.d.GetReason())})
+	}
 	if isStopped || state == modelv1.DeploymentState_DEPLOYMENT_STATE_FAILED && !hasFailedStep {
 		err := fmt.Errorf("deployment %d of stack %s has not succeeded: %s", f.d.GetNumber(), f.d.GetStack(), f.d.GetReason())
 		errs = append(errs, iostreams.WithHint(err, "ctl stack history "+f.d.GetStack()))

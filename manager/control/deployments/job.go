@@ -84,6 +84,8 @@ func (s *stack) addRun(c *change, snap *store.Snapshot, old *modelv1.Service, wa
 		cause = fmt.Sprintf("run %d has not completed", last.GetNumber())
 	case s.awaited[nameOf(wanted)] && (last == nil && old.GetSpec().GetSchedule() != nil || isOutdated(snap, old, last)):
 		cause = "no run with these settings has completed"
+	case isOutdated(snap, old, last): // the job has lost its schedule, and nobody needs a run
+		c.goal.NoRun = true
 	}
 	if cause != "" {
 		c.update.Template = proto.CloneOf(cmp.Or(c.update.GetTemplate(), targetOf(snap, old)))

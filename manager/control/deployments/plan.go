@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagepin"
+	"github.com/skep-project/skep/internal/imageref"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -128,7 +129,7 @@ func (p *planner) planSteps(ctx context.Context) error {
 		f.findVersion(p.snap) // only the dry run has the new version
 	}
 	p.setSteps(steps)
-	p.record.UncheckedImages = p.images.Unchecked()
+	p.record.UncheckedImages = append(p.record.UncheckedImages, p.images.Unchecked()...)
 	return p.dryRun(ctx, steps)
 }
 
@@ -141,13 +142,13 @@ func (p *planner) setSteps(steps []*plannedStep) {
 
 // checkServices adds what the admission of a single service cannot know.
 func (p *planner) checkServices() {
+	if p.record.GetRollbackTo() != 0 {
+		p.checkSuccessors()
+	}
 	publishers := portspec.Publishers{}
 	for _, s := range p.wanted.GetServices() {
 		for _, text := range publishers.Add(s.GetSpec(), s.GetTemplate()) { // in the dry run, another fault of either service would hide it
 			p.fault(below(s.GetPath(), portsKey), "%s", text)
-		}
-		if p.record.GetRollbackTo() != 0 {
-			p.checkSuccessors(s)
 		}
 		old := p.have[nameOf(s)]
 		if old == nil && serviceNamed(p.snap, nameOf(s)) != nil {
@@ -217,6 +218,10 @@ func (p *planner) pinImages(ctx context.Context, services []*modelv1.StackServic
 			}
 		}
 		if same && !strings.Contains(image, "@") {
+			if p.record.GetRollbackTo() != 0 && strings.Contains(stored, "@") {
+				p.record.UncheckedImages = append(p.record.UncheckedImages,
+					fmt.Sprintf("service %s keeps its present image, because deployment %d does not have a digest for %s", nameOf(s), p.record.GetRollbackTo(), imageref.Short(typed, true)))
+			}
 			image = stored
 		}
 		s.Template.Container.Image = image

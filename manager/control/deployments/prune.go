@@ -1,6 +1,7 @@
 package deployments
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -74,12 +76,15 @@ func (p *planner) removals(services []*plannedStep) (steps []*plannedStep) {
 			Name: name, Wanted: &modelv1.DeploymentStep_Removal{Removal: removal}, Status: &modelv1.StepStatus{Action: removes}}}
 		if steps = append(steps, step); canary >= 0 {
 			step.Status.State, step.Status.Message = stepPostponed, "service "+name+" is not removed, because "+services[canary].GetName()+hasCanary(services[canary].GetName())
+			for _, s := range p.wanted.GetServices() {
+				p.refuseSecondWriter(s, left, "which stays until the canaries of "+services[canary].GetName()+" are promoted")
+			}
 			continue
 		}
 		step.trial = &controlv1.TrialChange{Request: &controlv1.TrialChange_RemoveService{RemoveService: &controlv1.RemoveServiceRequest{Ref: id.Of(left.GetId()).String()}}}
 		for _, s := range p.wanted.GetServices() {
 			takesPort := slices.ContainsFunc(newPorts[nameOf(s)], func(port publication) bool { return ports[port.Port] })
-			if takesPort || p.takesData(s, left) || p.mayContinueRun(s, left) {
+			if takesPort || len(takenMounts(p.snap, s, p.have[nameOf(s)], left)) > 0 || p.mayContinueRun(s, left) {
 				removal.Obstructs = append(removal.Obstructs, nameOf(s))
 			}
 		}
@@ -111,24 +116,37 @@ func withRemovals(services, removals []*plannedStep) (ordered, rest []*plannedSt
 	return ordered, slices.DeleteFunc(removals, func(r *plannedStep) bool { return placed[r] })
 }
 
-// checkSuccessors refuses the rollback of s if a service that was added since has taken over its data. A rollback removes no service.
-func (p *planner) checkSuccessors(s *modelv1.StackService) {
-	for _, name := range p.record.GetLeftServices() {
-		if p.takesData(s, p.have[name]) && !slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), volumespec.AllowsWriters) {
-			p.fault(below(s.GetPath(), "volumes"), "service %s has taken over the data, and a second writer can damage it; first remove that service: ctl service rm %[1]s", name)
+// checkSuccessors refuses a rollback if a service that it leaves as it is has taken over the data of another one.
+func (p *planner) checkSuccessors() {
+	for _, name := range slices.Sorted(maps.Keys(p.have)) {
+		if other := p.have[name]; p.services[name] == nil && !servicemode.IsJob(other.GetSpec()) {
+			for _, s := range p.wanted.GetServices() {
+				p.refuseSecondWriter(s, other, "which a rollback does not remove")
+			}
 		}
 	}
 }
 
-// takesData reports whether s gets a volume or a host path that it cannot share with another service.
-func (p *planner) takesData(s *modelv1.StackService, from *modelv1.Service) bool {
-	return slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		if !slices.ContainsFunc(targetOf(p.snap, from).GetContainer().GetMounts(), func(o *modelv1.Mount) bool { return compete(m, o) }) {
-			return false
+// refuseSecondWriter adds a fault if s would write to the data of another service, which stays for the reason why.
+func (p *planner) refuseSecondWriter(s *modelv1.StackService, other *modelv1.Service, why string) {
+	for _, m := range takenMounts(p.snap, s, p.have[nameOf(s)], other) {
+		if name := other.GetSpec().GetName(); !volumespec.AllowsWriters(m) {
+			p.fault(below(s.GetPath(), "volumes"), "a second writer can damage the data of service %s, %s; first remove that service: ctl service rm %[1]s", name, why)
+			return
 		}
-		had := targetOf(p.snap, p.have[nameOf(s)]).GetContainer().GetMounts()
-		return !slices.ContainsFunc(had, func(o *modelv1.Mount) bool { return hasSameSource(m, o) && o.GetReadOnly() == m.GetReadOnly() })
-	})
+	}
+}
+
+// takenMounts returns the volumes and host paths that s gets, and cannot share with the service from. old is s before its step, or nil.
+func takenMounts(snap *store.Snapshot, s *modelv1.StackService, old, from *modelv1.Service) (taken []*modelv1.Mount) {
+	for _, m := range s.GetTemplate().GetContainer().GetMounts() {
+		competes := slices.ContainsFunc(targetOf(snap, from).GetContainer().GetMounts(), func(o *modelv1.Mount) bool { return compete(m, o) })
+		isKept := func(o *modelv1.Mount) bool { return hasSameSource(m, o) && o.GetReadOnly() == m.GetReadOnly() }
+		if competes && !slices.ContainsFunc(targetOf(snap, old).GetContainer().GetMounts(), isKept) {
+			taken = append(taken, m)
+		}
+	}
+	return taken
 }
 
 func hasSameSource(a, b *modelv1.Mount) bool {

@@ -46,6 +46,8 @@ type run struct {
 	// causes has, for each step that was given up, the service that has failed or needs a promotion.
 	causes map[int]string
 	turn   uint32
+	// stopping has the services of the stack that are being removed. It is nil until a step needs them.
+	stopping []*modelv1.Service
 	// isRefused is true after a refusal, which ends the deployment.
 	isRefused bool
 
@@ -254,7 +256,7 @@ func (r *run) result() (modelv1.DeploymentState, string) {
 		return partial, unchecked[0]
 	}
 	if i, found := first(isPostponed); found { // the promotion came before the end
-		return partial, r.statuses[i].GetMessage()
+		return partial, describe(i) + " needs another deployment, because it has waited for a promotion"
 	}
 	return succeeded, ""
 }

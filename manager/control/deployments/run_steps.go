@@ -26,6 +26,7 @@ import (
 // those that depend on it. It stops at a refusal.
 func (r *run) startSteps(ctx context.Context) error {
 	var removals []int
+	r.stopping = nil
 	for i, step := range r.d.GetSteps() {
 		if !isPending(r.statuses[i]) {
 			continue
@@ -136,6 +137,10 @@ func (r *run) decide(ctx context.Context, i int) error {
 			}
 		}
 	}
+	if writer := r.stoppingWriter(step); writer != "" {
+		r.set(i, withState(status, stepWaiting, "service "+step.GetName()+" waits until the tasks of "+writer+" have stopped, because they write to the same data", ""))
+		return nil
+	}
 	var warnings []string
 	for _, name := range v.tolerated {
 		warnings = append(warnings, fmt.Sprintf("service %s is deployed although service %s has failed, because the dependency is not required", step.GetName(), name))
@@ -147,6 +152,33 @@ func (r *run) decide(ctx context.Context, i int) error {
 			return r.refuse(i, err)
 		}
 	}
+}
+
+// stoppingWriter returns a removed service of the stack that still writes to a host path of a step, or "". The scheduler already
+// separates the writers of a volume.
+func (r *run) stoppingWriter(step *modelv1.DeploymentStep) string {
+	snap := r.control.DB().Snapshot()
+	if r.stopping == nil {
+		r.stopping = []*modelv1.Service{}
+		for svc := range snap.Services() {
+			if svc.GetRemoving() && stackOf(svc.GetSpec().GetLabels()) == r.d.GetStack() {
+				r.stopping = append(r.stopping, svc)
+			}
+		}
+	}
+	isPath := func(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND }
+	for _, svc := range r.stopping {
+		if !slices.ContainsFunc(takenMounts(snap, step.GetService(), serviceNamed(snap, step.GetName()), svc), isPath) {
+			continue
+		}
+		for t := range snap.TasksByService(id.Of(svc.GetId())) {
+			isDown := snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN // it gets no new task either
+			if t.Observed >= taskstate.Starting && !t.Terminal() && !isDown {
+				return svc.GetSpec().GetName()
+			}
+		}
+	}
+	return ""
 }
 
 // refuse records err if it is a refusal, and otherwise returns it.
@@ -346,5 +378,6 @@ func (r *run) remove(ctx context.Context, i int) error {
 		return r.refuse(i, err)
 	}
 	r.set(i, done)
+	r.stopping = nil
 	return r.saved(ctx, i, false)
 }

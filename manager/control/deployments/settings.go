@@ -201,7 +201,7 @@ func itemName(m proto.Message) string {
 	case *modelv1.IdentityToken:
 		return m.GetName()
 	case *modelv1.Device:
-		return m.GetSource()
+		return m.GetSource() + ":" + m.GetTarget()
 	}
 	return ""
 }

@@ -179,7 +179,10 @@ func (s *stack) differences(snap *store.Snapshot, old *modelv1.Service, request 
 	}
 	d.spec = compare(specSettings(completeSpec, ranOnDeploy), specSettings(d.afterSpec, runsOnDeploy))
 	d.template = slices.Concat(d.template, compare(networkSettings(snap, wasTemplate), membershipSettings(wanted)), passwordChanges(wasTemplate, d.after))
-	if len(d.template) > 0 || !s.isSameTemplate(snap, old, d.after) {
+	getsLimit := func(limit func(*modelv1.Limits) int64) bool {
+		return limit(request.GetTemplate().GetLimits()) > 0 && limit(wasTemplate.GetLimits()) == 0
+	}
+	if len(d.template) > 0 || getsLimit((*modelv1.Limits).GetPids) || getsLimit((*modelv1.Limits).GetMemoryBytes) || !s.isSameTemplate(snap, old, d.after) {
 		d.template = append(d.template, compare(templateSettings(completeTemplate), templateSettings(d.after))...)
 	}
 	return d
