@@ -82,7 +82,7 @@ func TestAPromotionBeforeTheEndLeavesADeploymentPartial(t *testing.T) {
 func TestADiffShowsALimitOfATeamAndEachDevice(t *testing.T) {
 	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
 		s.Ctl(s.Deploy("web: {image: app, devices: ['/dev/null:/dev/a', '/dev/null:/dev/z']}") + "2 -d")
-		check(t, s.RunLine(asDiff(s.Deploy("web: {image: app, devices: ['/dev/null:/dev/b', '/dev/null:/dev/z']}")+"2")), 0, "+ devices./dev/null:/dev/b")
+		check(t, s.RunLine(asDiff(s.Deploy("web: {image: app, devices: ['/dev/null:/dev/b', '/dev/null:/dev/z']}")+"2")), 0, "+ devices./dev/b")
 		web := func(limit string) string {
 			return s.Deploy("web: {image: app, userns_mode: private, deploy: {placement: {constraints: [node.role==worker]}, resources: {limits: {memory: 64M, " + limit + "}}}}")
 		}

@@ -1,6 +1,7 @@
 package deployments
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -201,7 +202,7 @@ func itemName(m proto.Message) string {
 	case *modelv1.IdentityToken:
 		return m.GetName()
 	case *modelv1.Device:
-		return m.GetSource() + ":" + m.GetTarget()
+		return cmp.Or(m.GetTarget(), m.GetSource())
 	}
 	return ""
 }
