@@ -151,7 +151,9 @@ func (w *world) populate(team string) {
 	w.must(w.service(w.Server, team+"_web", strings.ReplaceAll(serviceSettings+
 		` networks {ref: "TEAM_back"} networks {ref: "front"} registry_auth {registry: "docker.io" username: "TEAM" password: "TEAM"}`, "TEAM", team)))
 	for _, record := range []string{`id: "TEAM deployment1" number: 1 state: DEPLOYMENT_STATE_SUCCEEDED steps {` + stackService + `}`, `id: "TEAM deployment2" number: 2 state: DEPLOYMENT_STATE_RUNNING`} {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: parse(w.T, &modelv1.Deployment{}, strings.ReplaceAll(`stack: "TEAM" `+record, "TEAM", team))}})
+		d := parse(w.T, &modelv1.Deployment{}, strings.ReplaceAll(`stack: "TEAM" `+record, "TEAM", team))
+		d.Team = w.Snapshot().TeamOf(team).GetId()
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutDeployment{PutDeployment: d}})
 	}
 	pins := map[string][]byte{}
 	for v := range w.Snapshot().Volumes() {
