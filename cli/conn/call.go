@@ -183,6 +183,9 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 			continue
 		}
 		result := classify(err)
+		if errdefs.IsNotImplemented(err) && rpc.RefusalOf(err) == nil { // a manager that is not upgraded yet does not know the method
+			result = notManager
+		}
 		if result == final {
 			return err
 		}

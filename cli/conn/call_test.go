@@ -58,6 +58,7 @@ func TestNextHostServesCall(t *testing.T) {
 		{"read with a lost connection", "ListNodes", gone, "node ls"},
 		{"change at a manager without a quorum", "CreateService", noQuorum, create},
 		{"change at a node that is not a manager", "CreateService", notManager, create},
+		{"change at a manager that does not know the method", "CreateService", rpc.Errorf(errdefs.ErrNotImplemented, "unknown method"), create},
 		{"change with an unknown outcome", "CreateService", unknown, create},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

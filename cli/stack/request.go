@@ -86,6 +86,6 @@ func explainOldManager(err error) error {
 	if !errdefs.IsNotImplemented(err) {
 		return err
 	}
-	return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, "the leader, or the manager that has answered, has version %s and does not run deployments", featurelevel.FloorVersion),
+	return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, "the leader, or each manager that ctl has reached, has version %s and does not run deployments", featurelevel.FloorVersion),
 		`upgrade the managers; until then, use the ctl of that version; "ctl node ls" shows the leader`)
 }

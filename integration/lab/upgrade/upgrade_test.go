@@ -43,11 +43,13 @@ func upgrade(s *swarm) {
 	s.makeLeader("m1")
 	s.checkWrites("new-leader")
 	s.checkDeployment("new-leader")
+	s.checkStackWithNewLeader()
 
 	s.install(newVersion, "m2")
 	s.makeLeader("m3")
 	s.checkWrites("old-leader")
 	s.checkDeployment("old-leader")
+	s.checkStackWithOldLeader()
 
 	s.install(newVersion, "m3")
 	s.install(newVersion, "w1")
