@@ -40,6 +40,7 @@ func TestTheHistoryShowsWhoHasChangedWhat(t *testing.T) {
 		}
 		shows(s.Swarm, "stack history s 1", "Started:    2026-03-01T12:00:00Z")
 		showsWords(s.Swarm, "stack history s 2", "~ service s_web ~ configs.s_page: version 1 -> version 2 ~ image:")
+		shows(s.Swarm, "stack history --format json s 2", `"service s_web":["~ configs.s_page: version 1 -`)
 		s.Want("stack history s 3", 1, "does not have deployment 3")
 		s.Want("stack history other", 1, "nothing found in stack: other")
 	})

@@ -57,13 +57,21 @@ func StepChanges(step *controlv1.StepView, notes []string) []string {
 		return nil
 	}
 	lines := []string{fmt.Sprintf("%s %s %s", sign, step.GetKind(), quoteControls(step.GetName()))}
-	for _, c := range step.GetStatus().GetChanges() {
-		if !strings.Contains(c.GetName(), "labels.com.docker.stack.") { // every object of a stack has these
-			lines = append(lines, "    "+SettingChange(c))
-		}
+	for _, change := range SettingChanges(step.GetStatus()) {
+		lines = append(lines, "    "+change)
 	}
 	for _, note := range notes {
 		lines = append(lines, "    ! "+quoteControls(note))
+	}
+	return lines
+}
+
+// SettingChanges formats the changed settings of a step.
+func SettingChanges(status *modelv1.StepStatus) (lines []string) {
+	for _, c := range status.GetChanges() {
+		if !strings.Contains(c.GetName(), "labels.com.docker.stack.") { // every object of a stack has these
+			lines = append(lines, SettingChange(c))
+		}
 	}
 	return lines
 }

@@ -27,6 +27,7 @@ var historyTable = formatter.Table{
 		{Field: "Number", Header: "NUMBER"}, {Field: "Started", Header: "STARTED"}, {Field: "User", Header: "USER"}, {Field: "State", Header: "STATE"},
 		{Field: "Changes", Header: "CHANGES"}, {Field: "Message", Header: "MESSAGE"}, {Field: "Reason", Header: "REASON"}, {Field: "RollbackTo", Header: "ROLLBACK TO"},
 		{Field: "StartedAt", Header: "STARTED AT"}, {Field: "EndedAt", Header: "ENDED AT"}, {Field: "Images", Header: "IMAGES"}, {Field: "Configs", Header: "CONFIGS"},
+		{Field: "Settings", Header: "SETTINGS"},
 	},
 	Default: []formatter.Cell{{Text: "{{.Number}}"}, {Text: "{{.Started}}"}, {Text: "{{.User}}"}, {Text: "{{.State}}"}, {Text: "{{.Changes}}"}, {Text: "{{.Message}}"}},
 	Quiet:   "Number",
@@ -99,19 +100,25 @@ func historyRow(d *controlv1.DeploymentView, isShort bool) formatter.Row {
 	if isShort && d.GetRollbackTo() != 0 {
 		message = strings.TrimSuffix(fmt.Sprintf("rollback to %d: %s", d.GetRollbackTo(), message), ": ")
 	}
+	settings := map[string][]string{} // the managers send them only for a single deployment
 	for _, step := range d.GetSteps() {
-		switch status := step.GetStatus(); {
-		case !formatter.IsApplied(status):
-		case step.GetImage() != "":
+		status := step.GetStatus()
+		if !formatter.IsApplied(status) {
+			continue
+		}
+		if step.GetImage() != "" {
 			images[step.GetName()] = step.GetImage()
-		case step.GetKind() == "config" && status.GetNumber() != 0:
+		} else if step.GetKind() == "config" && status.GetNumber() != 0 {
 			configs[step.GetName()] = status.GetNumber()
+		}
+		if lines := formatter.SettingChanges(status); len(lines) > 0 {
+			settings[step.GetKind()+" "+step.GetName()] = lines
 		}
 	}
 	return formatter.Row{
 		"Number": d.GetNumber(), "Started": formatter.Ago(d.GetStartedAt(), time.Now().UnixNano()), "User": d.GetUser(), "State": formatter.DeploymentState(d),
 		"Changes": strings.Join(changes, " "), "Message": message, "Reason": d.GetReason(), "RollbackTo": d.GetRollbackTo(),
-		"StartedAt": timeText(d.GetStartedAt()), "EndedAt": timeText(d.GetEndedAt()), "Images": images, "Configs": configs,
+		"StartedAt": timeText(d.GetStartedAt()), "EndedAt": timeText(d.GetEndedAt()), "Images": images, "Configs": configs, "Settings": settings,
 	}
 }
 
