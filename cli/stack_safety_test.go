@@ -217,6 +217,37 @@ func TestARollbackKeepsTheLimitOfAPrunedService(t *testing.T) {
 	})
 }
 
+func TestARollbackOpensOnlyThePortsThatADeploymentHasClosed(t *testing.T) {
+	t.Parallel()
+	const limit, closePort = "service update --publish-add published=8080,target=80,from=10.1.0.0/16 s_web", "service update --publish-rm 80 s_web"
+	for name, tt := range map[string]struct {
+		steps []string // commands, or the ports of a deployment
+		want  []string
+	}{
+		"closed by hand":                    {[]string{limit, closePort}, nil},
+		"removed by hand":                   {[]string{limit, "service rm s_web"}, nil},
+		"closed by hand, then in the file":  {[]string{limit, closePort, "[]"}, nil},
+		"opened again, then closed by hand": {[]string{"[]", "['8080:80']", limit, closePort}, nil},
+		"closed in the file":                {[]string{"[]"}, []string{"8080 []"}},
+		"another number, then target":       {[]string{"['9090:80']", "['9090:81']"}, []string{"8080 []"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
+				for _, step := range append([]string{"['8080:80']"}, tt.steps...) {
+					if strings.HasPrefix(step, "[") {
+						step = s.Deploy("web: {image: app, ports: " + step + "}")
+					}
+					s.Ctl(step)
+				}
+				r := s.Want("stack rollback s 1", 0)
+				if got := s.clientsOf("s_web"); !slices.Equal(got, tt.want) || strings.Contains(r.Err, "does not publish port 8080 again") != (tt.want == nil) {
+					t.Errorf("got the ports %q, want %q: %v", got, tt.want, r)
+				}
+			})
+		})
+	}
+}
+
 func TestARepeatedRollbackOfAFailureDoesNotGoFurtherBack(t *testing.T) {
 	inStackSwarm(t, clitest.Config{}, func(s stackSwarm) {
 		s.Ctl(s.release("1"))

@@ -3,7 +3,6 @@ package deployments
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -12,7 +11,6 @@ import (
 
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -80,7 +78,7 @@ func hasTriedChanges(d *modelv1.Deployment) bool {
 func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target *modelv1.Deployment) *order {
 	o := &order{rollbackTo: target.GetNumber(), stack: &controlv1.WantedStack{Name: target.GetStack(), ResolveImage: controlv1.ImageResolution_IMAGE_RESOLUTION_NEVER}}
 	o.stack.InactiveServices = slices.Clone(target.GetInactiveServices())
-	limits := limitsSince(snap, history[slices.Index(history, target):])
+	ports := portsSince(snap, history[slices.Index(history, target):])
 	included := map[string]bool{}
 	for _, step := range target.GetSteps() {
 		s := step.GetService()
@@ -92,7 +90,7 @@ func orderOfRollback(snap *store.Snapshot, history []*modelv1.Deployment, target
 			o.stack.InactiveServices = append(o.stack.InactiveServices, step.GetName())
 		default:
 			s, included[step.GetName()] = proto.CloneOf(s), true
-			o.keepClients(snap, limits, s)
+			o.keepClients(ports, s)
 			o.stack.Services = append(o.stack.Services, s)
 		}
 	}
@@ -161,92 +159,4 @@ func (p *planner) checkPasswords(snap *store.Snapshot, old *modelv1.Service, upd
 	if _, _, err := p.control.SettingsAfter(snap, id.Of(old.GetId()), update); err != nil {
 		p.fault(at, "%v; deploy the earlier files", err)
 	}
-}
-
-// A knownPort is a port that a service of the stack has, or has had with a limit.
-type knownPort struct {
-	*modelv1.PublishedPort
-	service string
-}
-
-func knownPorts(service string, ports []*modelv1.PublishedPort) (all []knownPort) {
-	for _, p := range ports {
-		all = append(all, knownPort{p, service})
-	}
-	return all
-}
-
-// limitsSince returns the present ports of a stack, and then the limited ones in some of its deployments, the newest first.
-func limitsSince(snap *store.Snapshot, deployments []*modelv1.Deployment) (all []knownPort) {
-	services := servicesOf(snap, deployments[0].GetStack())
-	for _, name := range slices.Sorted(maps.Keys(services)) {
-		all = append(all, knownPorts(name, portspec.All(services[name].GetSpec(), targetOf(snap, services[name])))...)
-	}
-	for _, d := range slices.Backward(deployments) {
-		for _, step := range d.GetSteps() {
-			all = append(all, knownPorts(step.GetName(), step.GetStatus().GetLimitedPorts())...)
-		}
-	}
-	return all
-}
-
-// limitedPorts returns the ports for the status of a step that leads from some ports to others.
-func limitedPorts(before, after []*modelv1.PublishedPort) []*modelv1.PublishedPort {
-	isOpen := map[portspec.Port]bool{}
-	for _, p := range after {
-		isOpen[portspec.Of(p)] = true
-	}
-	closed := slices.DeleteFunc(slices.Clone(before), func(p *modelv1.PublishedPort) bool { return isOpen[portspec.Of(p)] })
-	_, limited := portspec.SplitLimited(slices.Concat(after, closed))
-	return limited
-}
-
-// keepClients narrows the ports of s, and warns of each port whose clients differ from what the user may expect.
-func (o *order) keepClients(snap *store.Snapshot, known []knownPort, s *modelv1.StackService) {
-	ports := portspec.All(s.GetSpec(), s.GetTemplate())
-	if narrowed := narrow(nameOf(s), ports, known); len(narrowed) > 0 {
-		o.warn("service %s: %s, because a rollback does not widen a limit", nameOf(s), portspec.DescribeLimits(narrowed))
-	}
-	svc := serviceNamed(snap, nameOf(s))
-	present := knownPorts(nameOf(s), portspec.All(svc.GetSpec(), targetOf(snap, svc)))
-	opened := slices.DeleteFunc(ports, func(p *modelv1.PublishedPort) bool {
-		return portspec.IsLimited(p) || firstEntrance(nameOf(s), p, present) != nil
-	})
-	if len(opened) > 0 { // the history does not know a limit that someone has set and closed by hand
-		o.warn("service %s publishes %s again, to all clients", nameOf(s), portspec.List(opened))
-	}
-}
-
-// narrow gives each port of a service the clients of the first known port with its entrance, unless it has fewer. It returns these ports.
-func narrow(service string, ports []*modelv1.PublishedPort, known []knownPort) (narrowed []*modelv1.PublishedPort) {
-	for _, p := range ports {
-		k := firstEntrance(service, p, known)
-		if portspec.IsLimited(k) && portspec.Closes([]*modelv1.PublishedPort{{From: p.GetFrom()}}, []*modelv1.PublishedPort{{From: k.GetFrom()}}) {
-			p.From, narrowed = slices.Clone(k.GetFrom()), append(narrowed, p)
-		}
-	}
-	return narrowed
-}
-
-// firstEntrance returns the first known port that leads to the same port of the service's containers as p, or has its published port.
-func firstEntrance(service string, p *modelv1.PublishedPort, known []knownPort) *modelv1.PublishedPort {
-	for _, k := range known {
-		sameTarget, samePublished := k.service == service && k.GetTarget() == p.GetTarget(), p.GetPublished() != 0 && k.GetPublished() == p.GetPublished()
-		if portspec.Of(k.PublishedPort).UDP == portspec.Of(p).UDP && (sameTarget || samePublished) {
-			return k.PublishedPort
-		}
-	}
-	return nil
-}
-
-// withoutClients returns s without the limits of its ports, which a rollback does not restore.
-func withoutClients(s *modelv1.StackService) *modelv1.StackService {
-	if len(s.GetSpec().GetPorts())+len(s.GetTemplate().GetHostPorts()) == 0 {
-		return s
-	}
-	s = proto.CloneOf(s)
-	for _, p := range portspec.All(s.GetSpec(), s.GetTemplate()) {
-		p.From = nil
-	}
-	return s
 }

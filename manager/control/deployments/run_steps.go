@@ -249,7 +249,7 @@ func (r *run) start(ctx context.Context, i int, warnings []string) error {
 	status := &modelv1.StepStatus{State: stepStarted, Action: c.action(), Changes: storedChanges(c.action(), c.changes), Goal: c.goal, Canaries: c.canaries}
 	before := portspec.All(old.GetSpec(), targetOf(snap, old))
 	describe := func(snap *store.Snapshot, svc *modelv1.Service) {
-		status.LimitedPorts = limitedPorts(before, portspec.All(svc.GetSpec(), targetOf(snap, svc)))
+		status.ClosedPorts = closedPorts(before, portspec.All(svc.GetSpec(), targetOf(snap, svc)))
 		status.Object, status.Number, status.SettingsHash = svc.GetId(), svc.GetTarget(), settingsHash(targetOf(snap, svc))
 	}
 	if c.trial() == nil {
@@ -351,7 +351,7 @@ func (r *run) explainMissingVersion(step *modelv1.DeploymentStep, c change, err 
 func (r *run) remove(ctx context.Context, i int) error {
 	snap, x := r.control.DB().Snapshot(), id.Of(r.d.GetSteps()[i].GetRemoval().GetService())
 	old, done := liveService(snap, x), withState(r.statuses[i], stepDone, "", "")
-	done.LimitedPorts = limitedPorts(portspec.All(old.GetSpec(), targetOf(snap, old)), nil)
+	done.ClosedPorts = portspec.All(old.GetSpec(), targetOf(snap, old))
 	if stackOf(old.GetSpec().GetLabels()) != r.d.GetStack() { // it is gone, or has moved to another stack
 		done.Action = keeps
 		r.set(i, done)

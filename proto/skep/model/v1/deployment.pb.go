@@ -1277,8 +1277,8 @@ type StepStatus struct {
 	Warnings []string `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The service needs a promotion after the step.
 	Canaries bool `protobuf:"varint,12,opt,name=canaries,proto3" json:"canaries,omitempty"`
-	// The ports with a limit that the service has after the step, or that the step has closed. A rollback keeps these limits.
-	LimitedPorts  []*PublishedPort `protobuf:"bytes,13,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
+	// The ports that the step has closed, with their last clients. A rollback does not publish them to other clients.
+	ClosedPorts   []*PublishedPort `protobuf:"bytes,13,rep,name=closed_ports,json=closedPorts,proto3" json:"closed_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1397,9 +1397,9 @@ func (x *StepStatus) GetCanaries() bool {
 	return false
 }
 
-func (x *StepStatus) GetLimitedPorts() []*PublishedPort {
+func (x *StepStatus) GetClosedPorts() []*PublishedPort {
 	if x != nil {
-		return x.LimitedPorts
+		return x.ClosedPorts
 	}
 	return nil
 }
@@ -1762,7 +1762,7 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"depends_on\x18\x02 \x03(\v2\x19.skep.model.v1.DependencyR\tdependsOn\"H\n" +
 	"\x0eServiceRemoval\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1c\n" +
-	"\tobstructs\x18\x02 \x03(\tR\tobstructs\"\xe9\x03\n" +
+	"\tobstructs\x18\x02 \x03(\tR\tobstructs\"\xe7\x03\n" +
 	"\n" +
 	"StepStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.StepStateR\x05state\x121\n" +
@@ -1777,8 +1777,8 @@ const file_skep_model_v1_deployment_proto_rawDesc = "" +
 	"\x04hint\x18\n" +
 	" \x01(\tR\x04hint\x12\x1a\n" +
 	"\bwarnings\x18\v \x03(\tR\bwarnings\x12\x1a\n" +
-	"\bcanaries\x18\f \x01(\bR\bcanaries\x12A\n" +
-	"\rlimited_ports\x18\r \x03(\v2\x1c.skep.model.v1.PublishedPortR\flimitedPorts\"\x84\x01\n" +
+	"\bcanaries\x18\f \x01(\bR\bcanaries\x12?\n" +
+	"\fclosed_ports\x18\r \x03(\v2\x1c.skep.model.v1.PublishedPortR\vclosedPorts\"\x84\x01\n" +
 	"\rSettingChange\x121\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x19.skep.model.v1.StepActionR\x06action\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1908,7 +1908,7 @@ var file_skep_model_v1_deployment_proto_depIdxs = []int32{
 	4,  // 24: skep.model.v1.StepStatus.action:type_name -> skep.model.v1.StepAction
 	16, // 25: skep.model.v1.StepStatus.changes:type_name -> skep.model.v1.SettingChange
 	17, // 26: skep.model.v1.StepStatus.goal:type_name -> skep.model.v1.ServiceGoal
-	29, // 27: skep.model.v1.StepStatus.limited_ports:type_name -> skep.model.v1.PublishedPort
+	29, // 27: skep.model.v1.StepStatus.closed_ports:type_name -> skep.model.v1.PublishedPort
 	4,  // 28: skep.model.v1.SettingChange.action:type_name -> skep.model.v1.StepAction
 	19, // 29: skep.model.v1.DeploymentProgress.steps:type_name -> skep.model.v1.StepProgress
 	0,  // 30: skep.model.v1.DeploymentProgress.state:type_name -> skep.model.v1.DeploymentState
