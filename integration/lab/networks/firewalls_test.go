@@ -35,6 +35,10 @@ const docker = `iptables -N DOCKER && iptables -N DOCKER-USER && iptables -A DOC
 iptables -A FORWARD -j DOCKER-USER && iptables -A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT &&
 iptables -A FORWARD -o docker0 -j DOCKER && iptables -A FORWARD -i docker0 ! -o docker0 -j ACCEPT && iptables -A FORWARD -i docker0 -o docker0 -j ACCEPT`
 
+// stopsUFW comes before each command that stops or restarts ufw. Such a command deletes the rules before the policy, and the host
+// drops all packets in between. On a busy machine, that takes longer than a client waits.
+const stopsUFW = "iptables -P INPUT ACCEPT && "
+
 // firewalls has a different one for each host. m1 has two: the other one is that of an operator who uses legacy iptables.
 var firewalls = []firewall{
 	{host: "m1", packages: "iptables", on: docker + ` && iptables-legacy -A FORWARD -s 192.0.2.0/24 -j ACCEPT && iptables-legacy -A FORWARD -j REJECT`,
@@ -45,12 +49,11 @@ var firewalls = []firewall{
 				off: "iptables-legacy -D FORWARD -s $bad -j REJECT && iptables-legacy -D FORWARD -d $bad -j REJECT"},
 			{on: "iptables -I INPUT -s $bad -p tcp --dport 8080 -j REJECT", off: "iptables -D INPUT 1", ofInput: true},
 		}},
-	// "ufw disable" deletes its rules before its policy, and drops all packets in between.
 	{host: "w1", packages: "ufw", on: "ufw allow 8053,51820/udp && ufw allow 8080,8081,9090/tcp && ufw --force enable",
-		off: "iptables -P INPUT ACCEPT && ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)",
+		off: stopsUFW + "ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)",
 		blocks: []block{
 			{on: "ufw prepend reject from $bad to any port 8080", off: "ufw delete reject from $bad to any port 8080", ofInput: true},
-			{on: "ufw default reject routed && ufw route reject from $bad && ufw route reject to $bad && ufw reload && iptables -S ufw-reject-forward | grep REJECT",
+			{on: stopsUFW + "ufw default reject routed && ufw route reject from $bad && ufw route reject to $bad && " + stopsUFW + "ufw reload && iptables -S ufw-reject-forward | grep REJECT",
 				off: "ufw route delete reject from $bad && ufw route delete reject to $bad"},
 		}},
 	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp --add-port=8053/udp --add-port=8080-8081/tcp --add-port=9090/tcp && firewalld >/tmp/firewalld.log 2>&1",
