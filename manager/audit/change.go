@@ -4,7 +4,7 @@ import "math"
 
 // A Change is a setting that an object has gained or lost, or that has changed.
 type Change struct {
-	// Change is "added", "removed" or "changed". Kind is such as "bind mount".
+	// Change is "added", "removed" or "changed", and "exposed" or "possibly exposed" for a secret of a removed node. Kind is such as "bind mount".
 	Change string `json:"change"`
 	Kind   string `json:"kind"`
 	// Value is such as "/etc:/host:ro". It is empty for a setting that is only named.

@@ -127,7 +127,8 @@ type Object struct {
 	Name string `json:"name,omitempty"`
 	// Became describes the change. It may be empty.
 	Became string `json:"became,omitempty"`
-	// Changes are the changed settings of a service, the most dangerous ones first. Records before feature level 7 have none.
+	// Changes are the changed settings of a service, the most dangerous ones first, or the secrets that a removed node has received.
+	// Records before feature level 7 have none.
 	Changes []Change `json:"changes,omitempty"`
 }
 

@@ -65,7 +65,7 @@ func (s *Server) startRecovery(tx *store.Tx, x id.ID, msg *controlv1.CondemnNode
 		return false, nil, err
 	}
 	n := tx.Node(x)
-	entry := &modelv1.Condemned{Node: x.Bytes(), Name: nameOf(n, x), Remove: msg.GetRemove()}
+	entry := &modelv1.Condemned{Node: x.Bytes(), Name: nameOf(n, x), Remove: msg.GetRemove(), Exposure: compromise.WorkerExposure(tx.Snapshot, n)}
 	c = proto.CloneOf(c)
 	joined = compromise.Begin(c, entry, msg, by, now(tx.Base()))
 	out := c.GetCondemnation().GetStep() > modelv1.CondemnationStep_CONDEMNATION_STEP_OUT
@@ -74,6 +74,9 @@ func (s *Server) startRecovery(tx *store.Tx, x id.ID, msg *controlv1.CondemnNode
 		return false, nil, lookup.NotFound("node", msg.GetRef())
 	case n == nil:
 	case out && msg.GetRemove():
+		if known := compromise.FindNode(c.GetCondemnation(), x.Bytes()); known.GetExposure() != nil {
+			known.Exposure = entry.GetExposure()
+		}
 		// The entry in the cluster comes first: it allows to delete a node with pinned volumes.
 		if err = tx.PutCluster(c); err == nil {
 			err = tx.Delete(store.KindNode, x.Bytes())
@@ -84,8 +87,8 @@ func (s *Server) startRecovery(tx *store.Tx, x id.ID, msg *controlv1.CondemnNode
 	if err != nil {
 		return false, nil, err
 	}
-	if len(c.GetRoot().GetKey()) == 0 {
-		warnings = append(warnings, "an external CA has the key of the root CA, so the key is not replaced; change the credentials that the managers use at the external CA")
+	if isWorker := compromise.FindNode(c.GetCondemnation(), x.Bytes()).GetExposure() != nil; !isWorker && len(c.GetRoot().GetKey()) == 0 {
+		warnings = append(warnings, "the swarm cannot replace the root or the authentication key of an external CA; change the authentication key when the other keys are replaced")
 	}
 	return joined, append(warnings, floating.PortWarnings(tx.Base(), tx.Snapshot)...), tx.PutCluster(c)
 }

@@ -122,6 +122,9 @@ func TestARetryGetsTheFirstAnswer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if removal, ok := first.(*controlv1.RemoveNodeResponse); ok {
+			removal.Exposure = nil // like warnings, it is not stored with the result; the audit trail has it
+		}
 		before := w.snapshot().Index()
 		again, err := call()
 		if err != nil || !proto.Equal(first, again) || w.snapshot().Index() != before {

@@ -373,9 +373,9 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 		return idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
 	}
 	var warnings []string
+	var n *modelv1.Node
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
-		n := tx.Node(x)
-		if n == nil {
+		if n = tx.Node(x); n == nil {
 			return lookup.NotFound("node", msg.GetRef())
 		}
 		warnings, err = checkRemoval(tx.Snapshot, n, msg)
@@ -388,7 +388,11 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 		warnings = slices.Concat(warnings, lastCandidateWarnings(tx.Base(), x, nil), floating.PortWarnings(tx.Base(), tx.Snapshot))
 		return nil
 	})
-	return &controlv1.RemoveNodeResponse{Id: a.Object.Bytes(), Warnings: warnings}, err
+	resp := &controlv1.RemoveNodeResponse{Id: a.Object.Bytes(), Warnings: warnings}
+	if err == nil && n != nil { // the present state also has the tasks that were placed while the entry was in flight
+		resp.Exposure = s.snapshot().Exposure(n)
+	}
+	return resp, err
 }
 
 func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNodeRequest) (warnings []string, err error) {

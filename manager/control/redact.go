@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca/serviceca"
+	"github.com/skep-project/skep/manager/keys/compromise"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -51,15 +52,15 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 	}
 	if condemnation := c.GetCondemnation(); condemnation != nil {
 		out.Condemnation = &modelv1.Condemnation{
-			Id: condemnation.GetId(), Nodes: condemnation.GetNodes(), Step: condemnation.GetStep(), StartedAt: condemnation.GetStartedAt(), StepAt: condemnation.GetStepAt(),
+			Id: condemnation.GetId(), Nodes: compromise.WithoutExposure(condemnation.GetNodes()), Step: condemnation.GetStep(), StartedAt: condemnation.GetStartedAt(), StepAt: condemnation.GetStepAt(),
 			Deadline: condemnation.GetDeadline(), OnStraggler: condemnation.GetOnStraggler(), DataKey: condemnation.GetDataKey(), Roots: condemnation.GetRoots(),
 			Rotation: condemnation.GetRotation(), Relocked: condemnation.GetRelocked(),
 		}
 	}
 	if x := c.GetCondemned(); x != nil {
 		out.Condemned = &modelv1.CondemnationEnd{
-			Id: x.GetId(), Nodes: x.GetNodes(), StartedAt: x.GetStartedAt(), EndedAt: x.GetEndedAt(),
-			LeftBehind: x.GetLeftBehind(), Relocked: x.GetRelocked(),
+			Id: x.GetId(), Nodes: compromise.WithoutExposure(x.GetNodes()), StartedAt: x.GetStartedAt(), EndedAt: x.GetEndedAt(),
+			LeftBehind: x.GetLeftBehind(), Relocked: x.GetRelocked(), RootKept: x.GetRootKept(), ExposedCas: x.GetExposedCas(),
 		}
 	}
 	return out

@@ -50,14 +50,15 @@ func TestHiddenFieldsOfPublicRecords(t *testing.T) {
 		want       []string
 	}{
 		{cluster, publicCluster(cluster), []string{
-			"condemnation.by", "condemned.stragglers", "former_leases", "history_at", "history_index", "longest_lease",
+			"condemnation.by", "condemnation.known_access", "condemnation.nodes.exposure", "condemned.known_access", "condemned.nodes.exposure",
+			"condemned.stragglers", "former_leases", "history_at", "history_index", "longest_lease",
 			"manager_token", "previous_manager_token", "previous_worker_token",
 			"root.ancestors", "root.external.auth_key", "root.key", "root.last.stragglers", "root.rotation.by",
 			"root.rotation.from.external.auth_key", "root.rotation.from.key",
 			"root.rotation.to.external.auth_key", "root.rotation.to.key", "service_ca.roots.private_key", "service_ca.token_keys.private_key",
 			"unlock_key", "unlock_key_reservation", "worker_token",
 		}},
-		{node, publicNode(node), []string{"description.images", "description.unpinned_volumes", "lease_ended", "token_hash", "volumes_index", "wait.decided_by"}},
+		{node, publicNode(node), []string{"description.images", "description.unpinned_volumes", "lease_ended", "secrets", "token_hash", "volumes_index", "wait.decided_by"}},
 	} {
 		hidden := missingFields(tt.all.ProtoReflect(), tt.shown.ProtoReflect(), "")
 		slices.Sort(hidden)

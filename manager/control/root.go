@@ -55,7 +55,7 @@ func rootView(snap *store.Snapshot) *controlv1.RootView {
 }
 
 // rootFor returns the view of the root CA for the caller. Only admins see the names of
-// users.
+// users and secrets.
 func rootFor(ctx context.Context, snap *store.Snapshot) *controlv1.RootView {
 	v := rootView(snap)
 	if isAdmin(ctx) {
@@ -70,10 +70,10 @@ func rootFor(ctx context.Context, snap *store.Snapshot) *controlv1.RootView {
 		v.Last.Stragglers = slices.DeleteFunc(v.Last.GetStragglers(), isUser)
 	}
 	if c := v.GetCondemnation(); c != nil {
-		c.By = ""
+		c.By, c.Nodes = "", compromise.WithoutExposure(c.GetNodes())
 	}
 	if x := v.GetCondemned(); x != nil {
-		x.Stragglers = slices.DeleteFunc(x.GetStragglers(), isUser)
+		x.Stragglers, x.Nodes = slices.DeleteFunc(x.GetStragglers(), isUser), compromise.WithoutExposure(x.GetNodes())
 	}
 	return v
 }

@@ -28,7 +28,9 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, audits [
 		}
 		r.Objects, r.More = s.changedObjects(before, changes, audits)
 		if len(r.Objects) > 0 || !slices.ContainsFunc(changes, func(c Change) bool { return c.Kind == KindDeployment }) {
-			s.record(r)
+			for _, r := range s.withExposedSecrets(before, r, changes) {
+				s.record(r)
+			}
 		}
 	} else {
 		for i, a := range audits {

@@ -58,7 +58,9 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.addIf(old.GetSpareImages() != spec.GetSpareImages() && auditsSpareImages(b), "spare images %s", onOff(spec.GetSpareImages()))
 	t.addIf(!a.GetChecksAddresses() && b.GetChecksAddresses(), "nodes check the addresses of containers")
 	t.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
-	t.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
+	if a.GetCondemnation() != nil && b.GetCondemnation() == nil {
+		t.recoveryEnd(b.GetCondemned())
+	}
 	if auditsBackups(b) {
 		t.backups(a, b)
 	}
@@ -112,6 +114,16 @@ func (t *changeText) backups(a, b *modelv1.Cluster) {
 // encrypts reports whether the packets of networks are encrypted between hosts.
 func encrypts(spec *modelv1.ClusterSpec) bool {
 	return spec.GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
+}
+
+// recoveryEnd describes the end of the recovery from compromised managers. Entries before feature level 7 list no external CAs.
+func (t *changeText) recoveryEnd(e *modelv1.CondemnationEnd) {
+	var urls []string
+	for _, at := range e.GetExposedCas() {
+		urls = append(urls, at.GetUrl())
+	}
+	t.addIf(len(urls) == 0, "nothing that managers knew which may be compromised counts any more")
+	t.addIf(len(urls) > 0, "managers that may be compromised can still use the external CA at %s", strings.Join(urls, " "))
 }
 
 // compromisedNames returns the names of the nodes in c.

@@ -30,6 +30,7 @@ func (s *state) raiseFeatureLevel(op *logv1.RaiseFeatureLevel) *Conflict {
 	s.undo = append(s.undo, func() { s.cluster = old })
 	s.cluster = c
 	s.note(Change{Kind: KindCluster, Key: c.GetId()})
+	s.beginSecretRecords(old)
 	return nil
 }
 

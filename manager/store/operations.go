@@ -124,6 +124,7 @@ func (s *state) putCluster(c *modelv1.Cluster) *Conflict {
 	s.setHistoryStart(old, c)
 	s.setFormerLeases(old, c)
 	s.replaceCluster(c)
+	s.beginSecretRecords(old)
 	if c.GetHistoryIndex() > old.GetHistoryIndex() {
 		s.restoreClusterVolumes()
 		s.restoreDeployments()
@@ -132,7 +133,7 @@ func (s *state) putCluster(c *modelv1.Cluster) *Conflict {
 }
 
 // putNode writes the record of a node. For an existing node it keeps status, description, number,
-// volumes_index and lease_ended: other operations write them.
+// volumes_index, lease_ended and secrets: other operations write them.
 func (s *state) putNode(n *modelv1.Node) *Conflict {
 	if bad := checkID(KindNode, n.GetId()); bad != nil {
 		return bad
@@ -140,7 +141,7 @@ func (s *state) putNode(n *modelv1.Node) *Conflict {
 	old, had := s.nodes.get(n)
 	if had {
 		n.Status, n.Description, n.Number = old.GetStatus(), old.GetDescription(), old.GetNumber()
-		n.VolumesIndex, n.LeaseEnded = old.GetVolumesIndex(), old.GetLeaseEnded()
+		n.VolumesIndex, n.LeaseEnded, n.Secrets = old.GetVolumesIndex(), old.GetLeaseEnded(), old.GetSecrets()
 	}
 	n.Meta = s.newMeta(old.GetMeta())
 	put(s, &s.nodes, n, Change{Kind: KindNode, Key: n.GetId()})
@@ -255,6 +256,7 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		if raftID, ok := ParseMemberKey(d.GetKey()); ok {
 			if m, ok := s.members.get(&modelv1.Member{RaftId: raftID}); ok {
 				drop(s, &s.members, m, memberChange(m))
+				s.recordFormerManager(m)
 			}
 		}
 		return nil

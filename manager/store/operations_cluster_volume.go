@@ -27,6 +27,7 @@ func (s *state) putClusterVolume(v *modelv1.ClusterVolume) *Conflict {
 		}
 	}
 	s.setUsed(old, v)
+	s.recordVolumeSecrets(old, v)
 	s.setClusterVolume(v)
 	return nil
 }

@@ -147,6 +147,7 @@ func (s *state) removeFile(x id.ID) *Conflict {
 	}
 	drop(s, &s.files, f, fileChange(f))
 	s.addFileBytes(-len(f.GetData()))
+	s.forgetSecret(f)
 	s.dropClaimsOf(x)
 	return nil
 }

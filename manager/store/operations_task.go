@@ -118,6 +118,9 @@ func (s *state) setTask(t *Task, at int64, c Change) {
 	if t.Terminal() && (c.Was == nil || !c.Was.Terminal()) {
 		s.releaseAddresses(t.ID, t.Attachments)
 	}
+	if isPlacedNow := !t.Node.IsZero() && (c.Was == nil || c.Was.Node.IsZero()); isPlacedNow {
+		s.recordSecrets(t.Node[:], s.secretsOfTask(t))
+	}
 	put(s, &s.tasks, t, c)
 	s.count(c.Was, t)
 }

@@ -114,7 +114,7 @@ func (tx *Tx) PutNode(n *modelv1.Node) error {
 	n = proto.CloneOf(n)
 	n.Meta = nil
 	if existed {
-		n.Status, n.Description = nil, nil
+		n.Status, n.Description, n.Secrets = nil, nil, nil
 	}
 	return tx.write(KindNode, n.GetId(), &logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
 }

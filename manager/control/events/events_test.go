@@ -269,8 +269,9 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 		})}, []string{"swarm condemn-step default condemnation=01 step=data key"}},
 		{"the recovery is complete", []*logv1.Operation{putCluster(func(c *modelv1.Cluster) {
 			c.WorkerToken, c.History, c.Spec.Lease, c.Spec.DeadManagerRemoval = []byte("a third"), []byte("two"), 5e9, 600e9
-			c.Condemned = &modelv1.CondemnationEnd{Id: []byte{1}, LeftBehind: 2}
-		})}, []string{"swarm token-rotated default role=worker", "swarm condemn-end default condemnation=01 leftbehind=2"}},
+			c.Condemned = &modelv1.CondemnationEnd{Id: []byte{1}, LeftBehind: 2, ExposedCas: []*modelv1.ExposedCA{{Url: "https://ca"}}}
+		})}, []string{"swarm token-rotated default role=worker",
+			"swarm condemn-end default condemnation=01 exposedcas=1 leftbehind=2: the compromised managers can still use the external CA: change its authentication key"}},
 		{"the node is a voter again", []*logv1.Operation{member(3, dev02, true, "dev02:2377")}, []string{"node promote dev02 address=dev02:2377"}},
 		{"the swarm demotes it", []*logv1.Operation{remove(store.KindMember, store.MemberKey(3)), {Op: &logv1.Operation_NodeRole{NodeRole: &logv1.NodeRole{
 			Node: dev02.Bytes(), Role: modelv1.Role_ROLE_WORKER, Reason: "not heard for 10m0s"}}}},

@@ -94,9 +94,11 @@ func (eb *eventBuilder) condemnation(was *modelv1.Condemnation, c *modelv1.Clust
 		})
 	case is == nil && was != nil:
 		e := c.GetCondemned()
-		eb.add(eb.swarmEntry(), "condemn-end", "", map[string]string{
-			"condemnation": hex.EncodeToString(e.GetId()), "leftbehind": strconv.FormatUint(e.GetLeftBehind(), 10),
-		})
+		text, attributes := "", map[string]string{"condemnation": hex.EncodeToString(e.GetId()), "leftbehind": strconv.FormatUint(e.GetLeftBehind(), 10)}
+		if n := len(e.GetExposedCas()); n > 0 {
+			text, attributes["exposedcas"] = "the compromised managers can still use the external CA: change its authentication key", strconv.Itoa(n)
+		}
+		eb.add(eb.swarmEntry(), "condemn-end", text, attributes)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -27,6 +28,18 @@ const (
 
 func autolock(snap *store.Snapshot) weaknesses {
 	return weakIf(!snap.Cluster().GetSpec().GetAutolock(), "the keys on the managers' disks are not locked", "ctl swarm update --autolock")
+}
+
+// exposedCAs gives no command, because the servers must get the new key first.
+func exposedCAs(snap *store.Snapshot) (found weaknesses) {
+	for _, at := range compromise.ExposedCAs(snap.Cluster()) {
+		detail := "a compromised manager knows its authentication key"
+		if at.GetWithoutKey() {
+			detail = "it is used without an authentication key, and a manager was compromised"
+		}
+		found = append(found, weakness(at.GetUrl(), detail+`; give the server a new key, and set it with "ctl swarm update --external-ca"`)...)
+	}
+	return found
 }
 
 func joinTokens(snap *store.Snapshot) weaknesses {

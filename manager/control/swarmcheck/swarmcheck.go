@@ -49,6 +49,7 @@ func checks(replaced floating.Replaced, digests []Digest) []check {
 	addresses := func(snap *store.Snapshot) weaknesses { return floatingAddresses(snap, replaced) }
 	return []check{
 		{"node-faults", high, "requests of clients can fail now because of these nodes", nodeFaults},
+		{"external-ca-key", high, "a compromised manager can get any certificate from these servers", exposedCAs},
 		{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
 		{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
 		{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},

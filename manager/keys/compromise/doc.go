@@ -11,6 +11,9 @@
 // Until the last step there are no join tokens and no logins. A node that joins with a token trusts the
 // root that the token pins, and the compromised managers have the key of that root.
 //
+// The package cannot replace the root or the authentication key of an external CA. It remembers digests of the
+// keys that the compromised managers knew, and [ExposedCAs] reports the servers that still have one.
+//
 // The package only starts these steps. It does not itself remove members, generate data
 // keys, or create and rotate roots.
 //

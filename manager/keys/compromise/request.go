@@ -47,6 +47,7 @@ func Begin(c *modelv1.Cluster, node *modelv1.Condemned, msg *controlv1.CondemnNo
 	condemnation.Nodes = append(condemnation.GetNodes(), node)
 	condemnation.Step, condemnation.StepAt, condemnation.Roots = stepOut, at, nil
 	condemnation.DataKey = max(store.ActiveKey(c), c.GetDataKey().GetOffered())
+	noteKnownAccess(c)
 	c.WorkerToken, c.ManagerToken, c.PreviousWorkerToken, c.PreviousManagerToken, c.PreviousUntil = nil, nil, nil, nil, 0
 	return false
 }
@@ -73,6 +74,12 @@ func Names(nodes []*modelv1.Condemned) string {
 // View adds the state of the compromise recovery to v.
 func View(c *modelv1.Cluster, v *controlv1.RootView) *controlv1.RootView {
 	v.Condemnation, v.Condemned = proto.CloneOf(c.GetCondemnation()), proto.CloneOf(c.GetCondemned())
+	if x := v.GetCondemnation(); x != nil {
+		x.KnownAccess = nil
+	}
+	if x := v.GetCondemned(); x != nil {
+		x.KnownAccess = nil
+	}
 	return v
 }
 

@@ -60,9 +60,15 @@ func (r *Responder) Step(ctx context.Context) error {
 			return err
 		}
 		next.Description, next.Change = "unlock key replaced, root rotation started", change
+		if rootKeyExternal(snap.Cluster().GetRoot()) {
+			next.Description = "unlock key replaced, root kept because an external CA has its key"
+		}
 	case end:
 		worker, manager := ca.NewTokenSecret(), ca.NewTokenSecret()
 		next.Description = "all keys and tokens of the compromised managers replaced"
+		if c := snap.Cluster(); len(ExposedCAs(c)) > 0 || !recordsExposure(c) && len(c.GetRoot().GetExternal()) > 0 {
+			next.Description = "the swarm's own keys and tokens replaced, but the compromised managers can still use the external CA: change its authentication key"
+		}
 		next.Change = func(tx *store.Tx) error { return finish(tx, worker, manager) }
 	}
 	return keys.RunStep(ctx, r.cfg.DB, r.cfg.Log, func(tx *store.Tx) keys.Step {
@@ -75,6 +81,9 @@ func (r *Responder) Step(ctx context.Context) error {
 
 func (r *Responder) endTokens(tx *store.Tx) error {
 	reason := "manager " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised and has the key of the root that the token pins"
+	if rootKeyExternal(tx.Cluster().GetRoot()) {
+		reason = "manager " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised and can get certificates of the root that the token pins"
+	}
 	for _, t := range validTokens(tx.Snapshot, maxRevocations) {
 		if err := r.cfg.Revoke(tx, t, reason); err != nil {
 			return err
@@ -96,6 +105,9 @@ func removeNodes(tx *store.Tx) error {
 	c := proto.CloneOf(tx.Cluster())
 	condemnation := c.GetCondemnation()
 	for _, n := range condemnation.GetNodes() {
+		if node := tx.Node(id.Of(n.GetNode())); node != nil && n.GetExposure() != nil { // it can have got tasks since the request
+			n.Exposure = WorkerExposure(tx.Snapshot, node)
+		}
 		if n.GetRemove() {
 			if err := tx.Delete(store.KindNode, n.GetNode()); err != nil {
 				return err
@@ -112,6 +124,7 @@ func removeNodes(tx *store.Tx) error {
 		c.KeyHolders = rest
 		store.MarkKeysStale(c, "manager "+Names(condemnation.GetNodes())+" may be compromised")
 	}
+	noteKnownAccess(c)
 	condemnation.Step, condemnation.StepAt = stepDataKey, tx.Base().Now().UnixNano()
 	return tx.PutCluster(c)
 }
@@ -139,6 +152,7 @@ func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change 
 		c, at := proto.CloneOf(tx.Cluster()), tx.Base().Now().UnixNano()
 		x := c.GetCondemnation()
 		if x.GetStep() == stepDataKey {
+			noteKnownAccess(c)
 			if x.Roots = nil; !rootKeyExternal(c.GetRoot()) {
 				x.Roots = rootDigests(c.GetRoot())
 			}
@@ -178,9 +192,14 @@ func finish(tx *store.Tx, worker, manager sealed.Secret) error {
 	if !c.GetSpec().GetNoStandingTokens() {
 		c.WorkerToken, c.ManagerToken = worker.Reveal(), manager.Reveal()
 	}
+	known := withDigests(c.GetCondemned().GetKnownAccess(), condemnation.GetKnownAccess()...)
 	c.Condemnation, c.Condemned = nil, &modelv1.CondemnationEnd{
 		Id: condemnation.GetId(), Nodes: condemnation.GetNodes(), StartedAt: condemnation.GetStartedAt(), EndedAt: tx.Base().Now().UnixNano(),
 		Stragglers: last.GetStragglers(), LeftBehind: last.GetLeftBehind(), Relocked: condemnation.GetRelocked(),
+	}
+	if recordsExposure(c) {
+		c.Condemned.KnownAccess, c.Condemned.RootKept = known, len(condemnation.GetRotation()) == 0
+		c.Condemned.ExposedCas = ExposedCAs(c)
 	}
 	return tx.PutCluster(c)
 }

@@ -3328,9 +3328,12 @@ func (x *RemoveNodeRequest) GetForce() bool {
 }
 
 type RemoveNodeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Warnings []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The secrets that the node has received. Absent: this is the answer to a repeated request, or the manager is older
+	// than version 0.5.
+	Exposure      *v1.NodeExposure `protobuf:"bytes,3,opt,name=exposure,proto3" json:"exposure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3375,6 +3378,13 @@ func (x *RemoveNodeResponse) GetId() []byte {
 func (x *RemoveNodeResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RemoveNodeResponse) GetExposure() *v1.NodeExposure {
+	if x != nil {
+		return x.Exposure
 	}
 	return nil
 }
@@ -10352,10 +10362,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"@\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"y\n" +
 	"\x12RemoveNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x82\x03\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x127\n" +
+	"\bexposure\x18\x03 \x01(\v2\x1b.skep.model.v1.NodeExposureR\bexposure\"\x82\x03\n" +
 	"\x14CreateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12.\n" +
@@ -11318,143 +11329,144 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*v11.CheckNetworkResponse)(nil),        // 179: skep.local.v1.CheckNetworkResponse
 	(v1.Availability)(0),                    // 180: skep.model.v1.Availability
 	(*v1.NodeFailure)(nil),                  // 181: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 182: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 183: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 184: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 185: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 186: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 187: skep.model.v1.ServiceNames
-	(*ServiceStatus)(nil),                   // 188: skep.control.v1.ServiceStatus
-	(*v1.NetworkSpec)(nil),                  // 189: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 190: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 191: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 192: skep.model.v1.File
-	(*FileUser)(nil),                        // 193: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 194: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 195: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 196: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 197: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 198: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 199: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 200: skep.model.v1.JoinToken
-	(*DeploymentView)(nil),                  // 201: skep.control.v1.DeploymentView
-	(*TrialVersion)(nil),                    // 202: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 203: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 204: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 205: skep.control.v1.RunServiceRequest
-	(*DeployStackRequest)(nil),              // 206: skep.control.v1.DeployStackRequest
-	(*DiffStackRequest)(nil),                // 207: skep.control.v1.DiffStackRequest
-	(*RollBackStackRequest)(nil),            // 208: skep.control.v1.RollBackStackRequest
-	(*CancelDeploymentRequest)(nil),         // 209: skep.control.v1.CancelDeploymentRequest
-	(*ListDeploymentsRequest)(nil),          // 210: skep.control.v1.ListDeploymentsRequest
-	(*GetStackHistoryRequest)(nil),          // 211: skep.control.v1.GetStackHistoryRequest
-	(*BalanceServicesRequest)(nil),          // 212: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 213: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 214: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 215: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 216: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 217: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 218: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 219: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 220: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 221: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 222: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 223: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 224: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 225: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 226: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 227: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 228: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 229: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 230: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 231: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 232: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 233: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 234: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 235: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 236: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 237: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 238: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 239: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 240: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 241: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 242: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 243: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 244: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 245: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 246: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 247: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 248: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 249: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 250: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 251: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 252: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 253: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 254: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 255: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 256: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 257: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 258: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 259: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 260: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 261: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 262: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 263: skep.control.v1.RunServiceResponse
-	(*DeployStackResponse)(nil),             // 264: skep.control.v1.DeployStackResponse
-	(*DiffStackResponse)(nil),               // 265: skep.control.v1.DiffStackResponse
-	(*RollBackStackResponse)(nil),           // 266: skep.control.v1.RollBackStackResponse
-	(*CancelDeploymentResponse)(nil),        // 267: skep.control.v1.CancelDeploymentResponse
-	(*ListDeploymentsResponse)(nil),         // 268: skep.control.v1.ListDeploymentsResponse
-	(*GetStackHistoryResponse)(nil),         // 269: skep.control.v1.GetStackHistoryResponse
-	(*BalanceServicesResponse)(nil),         // 270: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 271: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 272: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 273: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 274: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 275: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 276: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 277: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 278: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 279: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 280: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 281: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 282: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 283: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 284: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 285: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 286: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 287: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 288: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 289: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 290: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 291: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 292: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 293: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 294: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 295: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 296: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 297: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 298: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 299: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 300: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 301: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 302: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 303: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 304: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 305: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 306: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 307: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 308: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 309: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 310: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 311: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 312: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 313: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 314: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 315: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 316: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 317: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 318: skep.control.v1.RemoveLoginRuleResponse
+	(*v1.NodeExposure)(nil),                 // 182: skep.model.v1.NodeExposure
+	(*v1.ServiceSpec)(nil),                  // 183: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 184: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 185: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 186: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 187: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 188: skep.model.v1.ServiceNames
+	(*ServiceStatus)(nil),                   // 189: skep.control.v1.ServiceStatus
+	(*v1.NetworkSpec)(nil),                  // 190: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 191: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 192: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 193: skep.model.v1.File
+	(*FileUser)(nil),                        // 194: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 195: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 196: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 197: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 198: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 199: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 200: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 201: skep.model.v1.JoinToken
+	(*DeploymentView)(nil),                  // 202: skep.control.v1.DeploymentView
+	(*TrialVersion)(nil),                    // 203: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 204: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 205: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 206: skep.control.v1.RunServiceRequest
+	(*DeployStackRequest)(nil),              // 207: skep.control.v1.DeployStackRequest
+	(*DiffStackRequest)(nil),                // 208: skep.control.v1.DiffStackRequest
+	(*RollBackStackRequest)(nil),            // 209: skep.control.v1.RollBackStackRequest
+	(*CancelDeploymentRequest)(nil),         // 210: skep.control.v1.CancelDeploymentRequest
+	(*ListDeploymentsRequest)(nil),          // 211: skep.control.v1.ListDeploymentsRequest
+	(*GetStackHistoryRequest)(nil),          // 212: skep.control.v1.GetStackHistoryRequest
+	(*BalanceServicesRequest)(nil),          // 213: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 214: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 215: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 216: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 217: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 218: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 219: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 220: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 221: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 222: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 223: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 224: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 225: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 226: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 227: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 228: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 229: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 230: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 231: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 232: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 233: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 234: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 235: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 236: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 237: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 238: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 239: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 240: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 241: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 242: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 243: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 244: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 245: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 246: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 247: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 248: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 249: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 250: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 251: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 252: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 253: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 254: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 255: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 256: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 257: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 258: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 259: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 260: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 261: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 262: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 263: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 264: skep.control.v1.RunServiceResponse
+	(*DeployStackResponse)(nil),             // 265: skep.control.v1.DeployStackResponse
+	(*DiffStackResponse)(nil),               // 266: skep.control.v1.DiffStackResponse
+	(*RollBackStackResponse)(nil),           // 267: skep.control.v1.RollBackStackResponse
+	(*CancelDeploymentResponse)(nil),        // 268: skep.control.v1.CancelDeploymentResponse
+	(*ListDeploymentsResponse)(nil),         // 269: skep.control.v1.ListDeploymentsResponse
+	(*GetStackHistoryResponse)(nil),         // 270: skep.control.v1.GetStackHistoryResponse
+	(*BalanceServicesResponse)(nil),         // 271: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 272: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 273: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 274: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 275: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 276: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 277: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 278: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 279: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 280: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 281: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 282: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 283: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 284: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 285: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 286: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 287: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 288: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 289: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 290: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 291: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 292: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 293: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 294: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 295: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 296: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 297: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 298: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 299: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 300: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 301: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 302: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 303: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 304: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 305: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 306: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 307: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 308: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 309: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 310: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 311: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 312: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 313: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 314: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 315: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 316: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 317: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 318: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 319: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -11510,354 +11522,355 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	65,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
 	181, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	182, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	183, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	184, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
-	182, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
-	183, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
-	185, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	183, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	183, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	60,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	186, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	187, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	59,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
-	58,  // 68: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
-	188, // 69: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
-	57,  // 70: skep.control.v1.ServiceView.rollback:type_name -> skep.control.v1.RollbackView
-	183, // 71: skep.control.v1.RollbackView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 72: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 73: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	56,  // 74: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	56,  // 75: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	182, // 76: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	183, // 77: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	184, // 78: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	54,  // 79: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	52,  // 80: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
-	189, // 81: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 82: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 83: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	190, // 84: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	190, // 85: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	191, // 86: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 87: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 88: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	192, // 89: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	193, // 90: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	192, // 91: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	193, // 92: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	191, // 93: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	191, // 94: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 95: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 96: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	192, // 97: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	193, // 98: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	192, // 99: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	193, // 100: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	191, // 101: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	184, // 102: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	194, // 103: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	195, // 104: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	183, // 105: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 106: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 107: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	99,  // 108: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 109: skep.control.v1.WatchServiceStatusResponse.service:type_name -> skep.control.v1.ServiceView
-	99,  // 110: skep.control.v1.WatchServiceStatusResponse.tasks:type_name -> skep.control.v1.TaskView
-	56,  // 111: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	99,  // 112: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	107, // 113: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	109, // 114: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	161, // 115: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	196, // 116: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	197, // 117: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	110, // 118: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	198, // 119: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	199, // 120: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	110, // 121: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 122: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	196, // 123: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	196, // 124: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	110, // 125: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	110, // 126: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	110, // 127: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	197, // 128: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	173, // 129: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	162, // 130: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	200, // 131: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 132: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	200, // 133: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	200, // 134: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	142, // 135: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 136: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	148, // 137: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	150, // 138: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	151, // 139: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	201, // 140: skep.control.v1.AwaitDeploymentResponse.deployment:type_name -> skep.control.v1.DeploymentView
-	104, // 141: skep.control.v1.AwaitDeploymentResponse.services:type_name -> skep.control.v1.WatchServiceStatusResponse
-	155, // 142: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	69,  // 143: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	156, // 144: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 145: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	65,  // 146: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	67,  // 147: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	202, // 148: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	203, // 149: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	191, // 150: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	158, // 151: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 152: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 153: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 154: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 155: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 156: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 157: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 158: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 159: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 160: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 161: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 162: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 163: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 164: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	61,  // 165: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	63,  // 166: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	65,  // 167: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	204, // 168: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	205, // 169: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 170: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	154, // 171: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	206, // 172: skep.control.v1.Control.DeployStack:input_type -> skep.control.v1.DeployStackRequest
-	207, // 173: skep.control.v1.Control.DiffStack:input_type -> skep.control.v1.DiffStackRequest
-	208, // 174: skep.control.v1.Control.RollBackStack:input_type -> skep.control.v1.RollBackStackRequest
-	152, // 175: skep.control.v1.Control.AwaitDeployment:input_type -> skep.control.v1.AwaitDeploymentRequest
-	209, // 176: skep.control.v1.Control.CancelDeployment:input_type -> skep.control.v1.CancelDeploymentRequest
-	210, // 177: skep.control.v1.Control.ListDeployments:input_type -> skep.control.v1.ListDeploymentsRequest
-	211, // 178: skep.control.v1.Control.GetStackHistory:input_type -> skep.control.v1.GetStackHistoryRequest
-	67,  // 179: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	212, // 180: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	213, // 181: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	69,  // 182: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	71,  // 183: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	73,  // 184: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	75,  // 185: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	77,  // 186: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	79,  // 187: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	81,  // 188: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	83,  // 189: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	214, // 190: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	215, // 191: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	85,  // 192: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	216, // 193: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 194: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	217, // 195: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	218, // 196: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	219, // 197: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	220, // 198: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	221, // 199: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	222, // 200: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	223, // 201: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 202: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	224, // 203: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	225, // 204: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	226, // 205: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	227, // 206: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	87,  // 207: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	89,  // 208: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	91,  // 209: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	93,  // 210: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	228, // 211: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	95,  // 212: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	229, // 213: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	230, // 214: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	97,  // 215: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	231, // 216: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	232, // 217: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	233, // 218: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	234, // 219: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	235, // 220: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	100, // 221: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	236, // 222: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	237, // 223: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	238, // 224: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	239, // 225: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	240, // 226: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	241, // 227: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	242, // 228: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	243, // 229: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	102, // 230: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	103, // 231: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
-	244, // 232: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	112, // 233: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	114, // 234: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	116, // 235: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	118, // 236: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	120, // 237: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	122, // 238: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	124, // 239: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	126, // 240: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	128, // 241: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	130, // 242: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	132, // 243: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	134, // 244: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	136, // 245: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	138, // 246: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	106, // 247: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	140, // 248: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	143, // 249: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	145, // 250: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	147, // 251: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 252: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 253: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 254: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 255: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 256: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	245, // 257: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	246, // 258: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	247, // 259: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	248, // 260: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	249, // 261: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	250, // 262: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	251, // 263: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	252, // 264: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	253, // 265: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	254, // 266: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	255, // 267: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	256, // 268: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	257, // 269: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	258, // 270: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	259, // 271: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	260, // 272: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	261, // 273: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 274: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 275: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 276: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 277: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 278: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 279: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 280: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 281: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 282: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 283: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 284: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 285: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 286: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	62,  // 287: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	64,  // 288: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	66,  // 289: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	262, // 290: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	263, // 291: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 292: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	157, // 293: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	264, // 294: skep.control.v1.Control.DeployStack:output_type -> skep.control.v1.DeployStackResponse
-	265, // 295: skep.control.v1.Control.DiffStack:output_type -> skep.control.v1.DiffStackResponse
-	266, // 296: skep.control.v1.Control.RollBackStack:output_type -> skep.control.v1.RollBackStackResponse
-	153, // 297: skep.control.v1.Control.AwaitDeployment:output_type -> skep.control.v1.AwaitDeploymentResponse
-	267, // 298: skep.control.v1.Control.CancelDeployment:output_type -> skep.control.v1.CancelDeploymentResponse
-	268, // 299: skep.control.v1.Control.ListDeployments:output_type -> skep.control.v1.ListDeploymentsResponse
-	269, // 300: skep.control.v1.Control.GetStackHistory:output_type -> skep.control.v1.GetStackHistoryResponse
-	68,  // 301: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	270, // 302: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	271, // 303: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	70,  // 304: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	72,  // 305: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	74,  // 306: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	76,  // 307: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	78,  // 308: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	80,  // 309: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	82,  // 310: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	84,  // 311: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	272, // 312: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	273, // 313: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	86,  // 314: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	274, // 315: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 316: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	275, // 317: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	276, // 318: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	277, // 319: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	278, // 320: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	279, // 321: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	280, // 322: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	281, // 323: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 324: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	282, // 325: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	283, // 326: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	284, // 327: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	285, // 328: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	88,  // 329: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	90,  // 330: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	92,  // 331: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	94,  // 332: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	286, // 333: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	96,  // 334: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	287, // 335: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	288, // 336: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	98,  // 337: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	289, // 338: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	290, // 339: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	291, // 340: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	292, // 341: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	293, // 342: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	101, // 343: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	294, // 344: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	295, // 345: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	296, // 346: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	297, // 347: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	298, // 348: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	299, // 349: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	300, // 350: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	301, // 351: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	105, // 352: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	104, // 353: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
-	302, // 354: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	113, // 355: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	115, // 356: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	117, // 357: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	119, // 358: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	121, // 359: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	123, // 360: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	125, // 361: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	127, // 362: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	129, // 363: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	131, // 364: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	133, // 365: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	135, // 366: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	137, // 367: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	139, // 368: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	108, // 369: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	141, // 370: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	144, // 371: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	146, // 372: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	149, // 373: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 374: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 375: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 376: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 377: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 378: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	303, // 379: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	304, // 380: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	305, // 381: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	306, // 382: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	307, // 383: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	308, // 384: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	309, // 385: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	111, // 386: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	310, // 387: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	311, // 388: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	312, // 389: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	313, // 390: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	314, // 391: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	315, // 392: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	316, // 393: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	317, // 394: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	318, // 395: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	274, // [274:396] is the sub-list for method output_type
-	152, // [152:274] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	182, // 53: skep.control.v1.RemoveNodeResponse.exposure:type_name -> skep.model.v1.NodeExposure
+	183, // 54: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	184, // 55: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	185, // 56: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 57: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	52,  // 58: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	53,  // 59: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
+	183, // 60: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	184, // 61: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	186, // 62: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	184, // 63: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	184, // 64: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	60,  // 65: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	187, // 66: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	188, // 67: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	59,  // 68: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
+	58,  // 69: skep.control.v1.ServiceView.unconfirmed_nodes:type_name -> skep.control.v1.UnconfirmedNode
+	189, // 70: skep.control.v1.ServiceView.status:type_name -> skep.control.v1.ServiceStatus
+	57,  // 71: skep.control.v1.ServiceView.rollback:type_name -> skep.control.v1.RollbackView
+	184, // 72: skep.control.v1.RollbackView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 73: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 74: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	56,  // 75: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	56,  // 76: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	183, // 77: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	184, // 78: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	185, // 79: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 80: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	52,  // 81: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	190, // 82: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 83: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 84: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	191, // 85: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	191, // 86: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	192, // 87: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 88: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 89: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	193, // 90: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	194, // 91: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	193, // 92: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	194, // 93: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	192, // 94: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	192, // 95: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 96: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 97: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	193, // 98: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	194, // 99: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	193, // 100: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	194, // 101: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	192, // 102: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	185, // 103: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	195, // 104: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	196, // 105: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	184, // 106: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 107: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 108: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	99,  // 109: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 110: skep.control.v1.WatchServiceStatusResponse.service:type_name -> skep.control.v1.ServiceView
+	99,  // 111: skep.control.v1.WatchServiceStatusResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 112: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	99,  // 113: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	107, // 114: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	109, // 115: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	161, // 116: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	197, // 117: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	198, // 118: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	110, // 119: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	199, // 120: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	200, // 121: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	110, // 122: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 123: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	197, // 124: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	197, // 125: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	110, // 126: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	110, // 127: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	110, // 128: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	198, // 129: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	173, // 130: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	162, // 131: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	201, // 132: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 133: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	201, // 134: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	201, // 135: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	142, // 136: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 137: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	148, // 138: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	150, // 139: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	151, // 140: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	202, // 141: skep.control.v1.AwaitDeploymentResponse.deployment:type_name -> skep.control.v1.DeploymentView
+	104, // 142: skep.control.v1.AwaitDeploymentResponse.services:type_name -> skep.control.v1.WatchServiceStatusResponse
+	155, // 143: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	69,  // 144: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	156, // 145: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 146: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	65,  // 147: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	67,  // 148: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	203, // 149: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	204, // 150: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	192, // 151: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	158, // 152: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 153: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 154: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 155: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 156: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 157: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 158: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 159: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 160: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 161: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 162: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 163: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 164: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 165: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	61,  // 166: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	63,  // 167: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	65,  // 168: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	205, // 169: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	206, // 170: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 171: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	154, // 172: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	207, // 173: skep.control.v1.Control.DeployStack:input_type -> skep.control.v1.DeployStackRequest
+	208, // 174: skep.control.v1.Control.DiffStack:input_type -> skep.control.v1.DiffStackRequest
+	209, // 175: skep.control.v1.Control.RollBackStack:input_type -> skep.control.v1.RollBackStackRequest
+	152, // 176: skep.control.v1.Control.AwaitDeployment:input_type -> skep.control.v1.AwaitDeploymentRequest
+	210, // 177: skep.control.v1.Control.CancelDeployment:input_type -> skep.control.v1.CancelDeploymentRequest
+	211, // 178: skep.control.v1.Control.ListDeployments:input_type -> skep.control.v1.ListDeploymentsRequest
+	212, // 179: skep.control.v1.Control.GetStackHistory:input_type -> skep.control.v1.GetStackHistoryRequest
+	67,  // 180: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	213, // 181: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	214, // 182: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	69,  // 183: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	71,  // 184: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	73,  // 185: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	75,  // 186: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	77,  // 187: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	79,  // 188: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	81,  // 189: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	83,  // 190: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	215, // 191: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	216, // 192: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	85,  // 193: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	217, // 194: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 195: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	218, // 196: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	219, // 197: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	220, // 198: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	221, // 199: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	222, // 200: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	223, // 201: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	224, // 202: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 203: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	225, // 204: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	226, // 205: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	227, // 206: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	228, // 207: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	87,  // 208: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	89,  // 209: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	91,  // 210: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	93,  // 211: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	229, // 212: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	95,  // 213: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	230, // 214: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	231, // 215: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	97,  // 216: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	232, // 217: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	233, // 218: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	234, // 219: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	235, // 220: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	236, // 221: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	100, // 222: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	237, // 223: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	238, // 224: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	239, // 225: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	240, // 226: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	241, // 227: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	242, // 228: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	243, // 229: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	244, // 230: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	102, // 231: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	103, // 232: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
+	245, // 233: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	112, // 234: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	114, // 235: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	116, // 236: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	118, // 237: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	120, // 238: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	122, // 239: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	124, // 240: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	126, // 241: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	128, // 242: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	130, // 243: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	132, // 244: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	134, // 245: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	136, // 246: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	138, // 247: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	106, // 248: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	140, // 249: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	143, // 250: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	145, // 251: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	147, // 252: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 253: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 254: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 255: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 256: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 257: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	246, // 258: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	247, // 259: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	248, // 260: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	249, // 261: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	250, // 262: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	251, // 263: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	252, // 264: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	253, // 265: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	254, // 266: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	255, // 267: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	256, // 268: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	257, // 269: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	258, // 270: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	259, // 271: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	260, // 272: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	261, // 273: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	262, // 274: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 275: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 276: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 277: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 278: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 279: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 280: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 281: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 282: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 283: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 284: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 285: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 286: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 287: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	62,  // 288: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	64,  // 289: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	66,  // 290: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	263, // 291: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	264, // 292: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 293: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	157, // 294: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	265, // 295: skep.control.v1.Control.DeployStack:output_type -> skep.control.v1.DeployStackResponse
+	266, // 296: skep.control.v1.Control.DiffStack:output_type -> skep.control.v1.DiffStackResponse
+	267, // 297: skep.control.v1.Control.RollBackStack:output_type -> skep.control.v1.RollBackStackResponse
+	153, // 298: skep.control.v1.Control.AwaitDeployment:output_type -> skep.control.v1.AwaitDeploymentResponse
+	268, // 299: skep.control.v1.Control.CancelDeployment:output_type -> skep.control.v1.CancelDeploymentResponse
+	269, // 300: skep.control.v1.Control.ListDeployments:output_type -> skep.control.v1.ListDeploymentsResponse
+	270, // 301: skep.control.v1.Control.GetStackHistory:output_type -> skep.control.v1.GetStackHistoryResponse
+	68,  // 302: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	271, // 303: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	272, // 304: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	70,  // 305: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	72,  // 306: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	74,  // 307: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	76,  // 308: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	78,  // 309: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	80,  // 310: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	82,  // 311: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	84,  // 312: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	273, // 313: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	274, // 314: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	86,  // 315: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	275, // 316: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 317: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	276, // 318: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	277, // 319: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	278, // 320: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	279, // 321: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	280, // 322: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	281, // 323: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	282, // 324: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 325: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	283, // 326: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	284, // 327: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	285, // 328: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	286, // 329: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	88,  // 330: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	90,  // 331: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	92,  // 332: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	94,  // 333: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	287, // 334: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	96,  // 335: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	288, // 336: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	289, // 337: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	98,  // 338: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	290, // 339: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	291, // 340: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	292, // 341: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	293, // 342: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	294, // 343: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	101, // 344: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	295, // 345: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	296, // 346: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	297, // 347: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	298, // 348: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	299, // 349: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	300, // 350: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	301, // 351: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	302, // 352: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	105, // 353: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	104, // 354: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
+	303, // 355: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	113, // 356: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	115, // 357: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	117, // 358: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	119, // 359: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	121, // 360: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	123, // 361: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	125, // 362: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	127, // 363: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	129, // 364: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	131, // 365: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	133, // 366: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	135, // 367: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	137, // 368: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	139, // 369: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	108, // 370: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	141, // 371: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	144, // 372: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	146, // 373: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	149, // 374: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 375: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 376: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 377: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 378: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 379: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	304, // 380: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	305, // 381: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	306, // 382: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	307, // 383: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	308, // 384: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	309, // 385: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	310, // 386: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	111, // 387: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	311, // 388: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	312, // 389: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	313, // 390: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	314, // 391: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	315, // 392: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	316, // 393: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	317, // 394: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	318, // 395: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	319, // 396: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	275, // [275:397] is the sub-list for method output_type
+	153, // [153:275] is the sub-list for method input_type
+	153, // [153:153] is the sub-list for extension type_name
+	153, // [153:153] is the sub-list for extension extendee
+	0,   // [0:153] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }

@@ -1630,7 +1630,7 @@ func (x RenewalWait_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RenewalWait_Verdict.Descriptor instead.
 func (RenewalWait_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type UnresponsiveTask_Cause int32
@@ -1689,7 +1689,7 @@ func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
 func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type LogDiskFault_Cause int32
@@ -1744,7 +1744,7 @@ func (x LogDiskFault_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogDiskFault_Cause.Descriptor instead.
 func (LogDiskFault_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type VolumeSnapshot_Method int32
@@ -1799,7 +1799,7 @@ func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
 func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -2258,7 +2258,10 @@ type Condemnation struct {
 	// Id of the root CA rotation that belongs to this recovery. Empty: it has not started.
 	Rotation []byte `protobuf:"bytes,11,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	// The unlock key was replaced. False: not yet, or autolock is off.
-	Relocked      bool `protobuf:"varint,12,opt,name=relocked,proto3" json:"relocked,omitempty"`
+	Relocked bool `protobuf:"varint,12,opt,name=relocked,proto3" json:"relocked,omitempty"`
+	// Digests of what gives the compromised nodes access to external CAs: of each authentication key that they know,
+	// and of each root for which a server without a key would sign. The API does not return them. From feature level 7.
+	KnownAccess   [][]byte `protobuf:"bytes,13,rep,name=known_access,json=knownAccess,proto3" json:"known_access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2377,6 +2380,13 @@ func (x *Condemnation) GetRelocked() bool {
 	return false
 }
 
+func (x *Condemnation) GetKnownAccess() [][]byte {
+	if x != nil {
+		return x.KnownAccess
+	}
+	return nil
+}
+
 // Condemned is one compromised node.
 type Condemned struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2384,7 +2394,10 @@ type Condemned struct {
 	// Hostname of the node when the recovery started.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// True: the node is removed. False: it becomes a worker.
-	Remove        bool `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	Remove bool `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	// The secrets of a node that has never been a manager. Absent: the node may know every secret and key. Only admins
+	// get it. From feature level 7.
+	Exposure      *NodeExposure `protobuf:"bytes,4,opt,name=exposure,proto3" json:"exposure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2440,6 +2453,67 @@ func (x *Condemned) GetRemove() bool {
 	return false
 }
 
+func (x *Condemned) GetExposure() *NodeExposure {
+	if x != nil {
+		return x.Exposure
+	}
+	return nil
+}
+
+// ExposedCA is an external CA at which a compromised manager can still get certificates.
+type ExposedCA struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Url   string                 `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
+	// False: the manager knows the authentication key. True: the swarm uses the server without a key.
+	WithoutKey    bool `protobuf:"varint,2,opt,name=without_key,json=withoutKey,proto3" json:"without_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExposedCA) Reset() {
+	*x = ExposedCA{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExposedCA) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExposedCA) ProtoMessage() {}
+
+func (x *ExposedCA) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExposedCA.ProtoReflect.Descriptor instead.
+func (*ExposedCA) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExposedCA) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *ExposedCA) GetWithoutKey() bool {
+	if x != nil {
+		return x.WithoutKey
+	}
+	return false
+}
+
 // CondemnationEnd is the result of a recovery from compromised managers.
 type CondemnationEnd struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2449,16 +2523,23 @@ type CondemnationEnd struct {
 	EndedAt   int64                  `protobuf:"varint,4,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
 	// Nodes and users that did not follow the root CA rotation, and their number, as in
 	// RootRotationEnd.
-	Stragglers    []*RootStraggler `protobuf:"bytes,5,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
-	LeftBehind    uint64           `protobuf:"varint,6,opt,name=left_behind,json=leftBehind,proto3" json:"left_behind,omitempty"`
-	Relocked      bool             `protobuf:"varint,7,opt,name=relocked,proto3" json:"relocked,omitempty"`
+	Stragglers []*RootStraggler `protobuf:"bytes,5,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
+	LeftBehind uint64           `protobuf:"varint,6,opt,name=left_behind,json=leftBehind,proto3" json:"left_behind,omitempty"`
+	Relocked   bool             `protobuf:"varint,7,opt,name=relocked,proto3" json:"relocked,omitempty"`
+	// The known_access of this recovery and of the earlier ones, the oldest first. The API does not return it. From feature
+	// level 7, like the next fields.
+	KnownAccess [][]byte `protobuf:"bytes,8,rep,name=known_access,json=knownAccess,proto3" json:"known_access,omitempty"`
+	// The root was not replaced, because an external CA has its key.
+	RootKept bool `protobuf:"varint,9,opt,name=root_kept,json=rootKept,proto3" json:"root_kept,omitempty"`
+	// The external CAs that were still exposed when the recovery ended.
+	ExposedCas    []*ExposedCA `protobuf:"bytes,10,rep,name=exposed_cas,json=exposedCas,proto3" json:"exposed_cas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CondemnationEnd) Reset() {
 	*x = CondemnationEnd{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	mi := &file_skep_model_v1_model_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2551,7 @@ func (x *CondemnationEnd) String() string {
 func (*CondemnationEnd) ProtoMessage() {}
 
 func (x *CondemnationEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	mi := &file_skep_model_v1_model_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2564,7 @@ func (x *CondemnationEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CondemnationEnd.ProtoReflect.Descriptor instead.
 func (*CondemnationEnd) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{5}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CondemnationEnd) GetId() []byte {
@@ -2535,6 +2616,27 @@ func (x *CondemnationEnd) GetRelocked() bool {
 	return false
 }
 
+func (x *CondemnationEnd) GetKnownAccess() [][]byte {
+	if x != nil {
+		return x.KnownAccess
+	}
+	return nil
+}
+
+func (x *CondemnationEnd) GetRootKept() bool {
+	if x != nil {
+		return x.RootKept
+	}
+	return false
+}
+
+func (x *CondemnationEnd) GetExposedCas() []*ExposedCA {
+	if x != nil {
+		return x.ExposedCas
+	}
+	return nil
+}
+
 // DataKey states which data key is in use and how far its rotation is. The keys
 // themselves are never in a log entry, so that a former manager cannot read them there.
 type DataKey struct {
@@ -2560,7 +2662,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[6]
+	mi := &file_skep_model_v1_model_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2674,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[6]
+	mi := &file_skep_model_v1_model_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2687,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{6}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DataKey) GetActive() uint32 {
@@ -2647,7 +2749,7 @@ type KeyHolder struct {
 
 func (x *KeyHolder) Reset() {
 	*x = KeyHolder{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[7]
+	mi := &file_skep_model_v1_model_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2761,7 @@ func (x *KeyHolder) String() string {
 func (*KeyHolder) ProtoMessage() {}
 
 func (x *KeyHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[7]
+	mi := &file_skep_model_v1_model_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2774,7 @@ func (x *KeyHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHolder.ProtoReflect.Descriptor instead.
 func (*KeyHolder) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{7}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *KeyHolder) GetNode() []byte {
@@ -2771,7 +2873,7 @@ type ClusterSpec struct {
 
 func (x *ClusterSpec) Reset() {
 	*x = ClusterSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[8]
+	mi := &file_skep_model_v1_model_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2885,7 @@ func (x *ClusterSpec) String() string {
 func (*ClusterSpec) ProtoMessage() {}
 
 func (x *ClusterSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[8]
+	mi := &file_skep_model_v1_model_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2898,7 @@ func (x *ClusterSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSpec.ProtoReflect.Descriptor instead.
 func (*ClusterSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{8}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ClusterSpec) GetName() string {
@@ -3010,7 +3112,7 @@ type NetworkSettings struct {
 
 func (x *NetworkSettings) Reset() {
 	*x = NetworkSettings{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[9]
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3124,7 @@ func (x *NetworkSettings) String() string {
 func (*NetworkSettings) ProtoMessage() {}
 
 func (x *NetworkSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[9]
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3137,7 @@ func (x *NetworkSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSettings.ProtoReflect.Descriptor instead.
 func (*NetworkSettings) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{9}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NetworkSettings) GetEncryption() DataPathEncryption {
@@ -3118,7 +3220,7 @@ type RootCA struct {
 
 func (x *RootCA) Reset() {
 	*x = RootCA{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3232,7 @@ func (x *RootCA) String() string {
 func (*RootCA) ProtoMessage() {}
 
 func (x *RootCA) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3245,7 @@ func (x *RootCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootCA.ProtoReflect.Descriptor instead.
 func (*RootCA) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RootCA) GetCertificates() [][]byte {
@@ -3236,7 +3338,7 @@ type RootLink struct {
 
 func (x *RootLink) Reset() {
 	*x = RootLink{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3350,7 @@ func (x *RootLink) String() string {
 func (*RootLink) ProtoMessage() {}
 
 func (x *RootLink) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3261,7 +3363,7 @@ func (x *RootLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootLink.ProtoReflect.Descriptor instead.
 func (*RootLink) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RootLink) GetCertificate() []byte {
@@ -3297,7 +3399,7 @@ type ExternalCA struct {
 
 func (x *ExternalCA) Reset() {
 	*x = ExternalCA{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3411,7 @@ func (x *ExternalCA) String() string {
 func (*ExternalCA) ProtoMessage() {}
 
 func (x *ExternalCA) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3424,7 @@ func (x *ExternalCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalCA.ProtoReflect.Descriptor instead.
 func (*ExternalCA) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExternalCA) GetUrl() string {
@@ -3370,7 +3472,7 @@ type ExternalHealth struct {
 
 func (x *ExternalHealth) Reset() {
 	*x = ExternalHealth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3484,7 @@ func (x *ExternalHealth) String() string {
 func (*ExternalHealth) ProtoMessage() {}
 
 func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3497,7 @@ func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalHealth.ProtoReflect.Descriptor instead.
 func (*ExternalHealth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExternalHealth) GetUrl() string {
@@ -3466,7 +3568,7 @@ type RootRotation struct {
 
 func (x *RootRotation) Reset() {
 	*x = RootRotation{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3478,7 +3580,7 @@ func (x *RootRotation) String() string {
 func (*RootRotation) ProtoMessage() {}
 
 func (x *RootRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3491,7 +3593,7 @@ func (x *RootRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotation.ProtoReflect.Descriptor instead.
 func (*RootRotation) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RootRotation) GetId() []byte {
@@ -3603,7 +3705,7 @@ type RootKey struct {
 
 func (x *RootKey) Reset() {
 	*x = RootKey{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3717,7 @@ func (x *RootKey) String() string {
 func (*RootKey) ProtoMessage() {}
 
 func (x *RootKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3730,7 @@ func (x *RootKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootKey.ProtoReflect.Descriptor instead.
 func (*RootKey) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RootKey) GetCertificate() []byte {
@@ -3681,7 +3783,7 @@ type FormerRoot struct {
 
 func (x *FormerRoot) Reset() {
 	*x = FormerRoot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3795,7 @@ func (x *FormerRoot) String() string {
 func (*FormerRoot) ProtoMessage() {}
 
 func (x *FormerRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3808,7 @@ func (x *FormerRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerRoot.ProtoReflect.Descriptor instead.
 func (*FormerRoot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FormerRoot) GetCertificate() []byte {
@@ -3753,7 +3855,7 @@ type RootRotationEnd struct {
 
 func (x *RootRotationEnd) Reset() {
 	*x = RootRotationEnd{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3867,7 @@ func (x *RootRotationEnd) String() string {
 func (*RootRotationEnd) ProtoMessage() {}
 
 func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3880,7 @@ func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotationEnd.ProtoReflect.Descriptor instead.
 func (*RootRotationEnd) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RootRotationEnd) GetId() []byte {
@@ -3875,7 +3977,7 @@ type RootStraggler struct {
 
 func (x *RootStraggler) Reset() {
 	*x = RootStraggler{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3989,7 @@ func (x *RootStraggler) String() string {
 func (*RootStraggler) ProtoMessage() {}
 
 func (x *RootStraggler) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3900,7 +4002,7 @@ func (x *RootStraggler) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootStraggler.ProtoReflect.Descriptor instead.
 func (*RootStraggler) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RootStraggler) GetNode() []byte {
@@ -3980,14 +4082,16 @@ type Node struct {
 	// successor. The largest value means for ever.
 	LeaveBy int64 `protobuf:"varint,33,opt,name=leave_by,json=leaveBy,proto3" json:"leave_by,omitempty"`
 	// The tasks that must leave the node stop even if that takes their services below ServiceSpec.min_available.
-	LeaveForced   bool `protobuf:"varint,34,opt,name=leave_forced,json=leaveForced,proto3" json:"leave_forced,omitempty"`
+	LeaveForced bool `protobuf:"varint,34,opt,name=leave_forced,json=leaveForced,proto3" json:"leave_forced,omitempty"`
+	// The secrets that the node has received. Apply sets it, from feature level 7. The API does not return it.
+	Secrets       *NodeSecrets `protobuf:"bytes,35,opt,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4103,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4116,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Node) GetMeta() *Meta {
@@ -4169,6 +4273,214 @@ func (x *Node) GetLeaveForced() bool {
 	return false
 }
 
+func (x *Node) GetSecrets() *NodeSecrets {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+// NodeSecrets records which of the stored secrets a node has received.
+type NodeSecrets struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ids of the versions, in ascending order. An id leaves the list when its version is deleted.
+	Versions [][]byte `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	// Index of the entry with which the record began. 0: it began when the node joined.
+	Since uint64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	// The node has been a manager, and so has had the keys of the swarm.
+	WasManager    bool `protobuf:"varint,3,opt,name=was_manager,json=wasManager,proto3" json:"was_manager,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSecrets) Reset() {
+	*x = NodeSecrets{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSecrets) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSecrets) ProtoMessage() {}
+
+func (x *NodeSecrets) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSecrets.ProtoReflect.Descriptor instead.
+func (*NodeSecrets) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *NodeSecrets) GetVersions() [][]byte {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *NodeSecrets) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *NodeSecrets) GetWasManager() bool {
+	if x != nil {
+		return x.WasManager
+	}
+	return false
+}
+
+// NodeExposure lists the stored secrets whose data a node has received.
+type NodeExposure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sorted by name and number.
+	Secrets []*ExposedSecret `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	// The swarm does not know the whole past of the node: it joined before feature level 7, or before a restore or a
+	// forced new cluster.
+	Incomplete bool `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// The node is or has been a manager.
+	WasManager    bool `protobuf:"varint,3,opt,name=was_manager,json=wasManager,proto3" json:"was_manager,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeExposure) Reset() {
+	*x = NodeExposure{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeExposure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeExposure) ProtoMessage() {}
+
+func (x *NodeExposure) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeExposure.ProtoReflect.Descriptor instead.
+func (*NodeExposure) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *NodeExposure) GetSecrets() []*ExposedSecret {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+func (x *NodeExposure) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *NodeExposure) GetWasManager() bool {
+	if x != nil {
+		return x.WasManager
+	}
+	return false
+}
+
+// ExposedSecret is one version of a secret.
+type ExposedSecret struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Number of the version, from 1.
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	// The version was replaced or removed, but a service still has it, or a rollback can return to it.
+	Previous bool `protobuf:"varint,3,opt,name=previous,proto3" json:"previous,omitempty"`
+	// No record says that the node received the version, but it existed in the unknown past of the node.
+	Uncertain     bool `protobuf:"varint,4,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExposedSecret) Reset() {
+	*x = ExposedSecret{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExposedSecret) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExposedSecret) ProtoMessage() {}
+
+func (x *ExposedSecret) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExposedSecret.ProtoReflect.Descriptor instead.
+func (*ExposedSecret) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ExposedSecret) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExposedSecret) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ExposedSecret) GetPrevious() bool {
+	if x != nil {
+		return x.Previous
+	}
+	return false
+}
+
+func (x *ExposedSecret) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
+}
+
 // RenewalWait is the request of a known node whose certificate has expired or was
 // revoked.
 type RenewalWait struct {
@@ -4188,7 +4500,7 @@ type RenewalWait struct {
 
 func (x *RenewalWait) Reset() {
 	*x = RenewalWait{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4512,7 @@ func (x *RenewalWait) String() string {
 func (*RenewalWait) ProtoMessage() {}
 
 func (x *RenewalWait) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4525,7 @@ func (x *RenewalWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewalWait.ProtoReflect.Descriptor instead.
 func (*RenewalWait) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RenewalWait) GetKey() []byte {
@@ -4274,7 +4586,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4598,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4611,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeSpec) GetName() string {
@@ -4424,7 +4736,7 @@ type NodeDescription struct {
 
 func (x *NodeDescription) Reset() {
 	*x = NodeDescription{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4748,7 @@ func (x *NodeDescription) String() string {
 func (*NodeDescription) ProtoMessage() {}
 
 func (x *NodeDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4761,7 @@ func (x *NodeDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDescription.ProtoReflect.Descriptor instead.
 func (*NodeDescription) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeDescription) GetHostname() string {
@@ -4724,7 +5036,7 @@ type UnlockKeySave struct {
 
 func (x *UnlockKeySave) Reset() {
 	*x = UnlockKeySave{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4736,7 +5048,7 @@ func (x *UnlockKeySave) String() string {
 func (*UnlockKeySave) ProtoMessage() {}
 
 func (x *UnlockKeySave) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +5061,7 @@ func (x *UnlockKeySave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockKeySave.ProtoReflect.Descriptor instead.
 func (*UnlockKeySave) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UnlockKeySave) GetNumber() uint64 {
@@ -4783,7 +5095,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +5107,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +5120,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -4850,7 +5162,7 @@ type DockerSocket struct {
 
 func (x *DockerSocket) Reset() {
 	*x = DockerSocket{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4862,7 +5174,7 @@ func (x *DockerSocket) String() string {
 func (*DockerSocket) ProtoMessage() {}
 
 func (x *DockerSocket) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4875,7 +5187,7 @@ func (x *DockerSocket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DockerSocket.ProtoReflect.Descriptor instead.
 func (*DockerSocket) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DockerSocket) GetPath() string {
@@ -4906,7 +5218,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4918,7 +5230,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4931,7 +5243,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -5012,7 +5324,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5336,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5349,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -5207,7 +5519,7 @@ type DataPathFault struct {
 
 func (x *DataPathFault) Reset() {
 	*x = DataPathFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5531,7 @@ func (x *DataPathFault) String() string {
 func (*DataPathFault) ProtoMessage() {}
 
 func (x *DataPathFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5544,7 @@ func (x *DataPathFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault.ProtoReflect.Descriptor instead.
 func (*DataPathFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DataPathFault) GetUnreachable() bool {
@@ -5287,7 +5599,7 @@ type UnresponsiveTask struct {
 
 func (x *UnresponsiveTask) Reset() {
 	*x = UnresponsiveTask{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5611,7 @@ func (x *UnresponsiveTask) String() string {
 func (*UnresponsiveTask) ProtoMessage() {}
 
 func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5624,7 @@ func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
 func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UnresponsiveTask) GetTask() []byte {
@@ -5366,7 +5678,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5690,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5391,7 +5703,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -5430,7 +5742,7 @@ type LogDiskFault struct {
 
 func (x *LogDiskFault) Reset() {
 	*x = LogDiskFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5754,7 @@ func (x *LogDiskFault) String() string {
 func (*LogDiskFault) ProtoMessage() {}
 
 func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5455,7 +5767,7 @@ func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogDiskFault.ProtoReflect.Descriptor instead.
 func (*LogDiskFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LogDiskFault) GetCause() LogDiskFault_Cause {
@@ -5505,7 +5817,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5517,7 +5829,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5530,7 +5842,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -5629,7 +5941,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5641,7 +5953,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5654,7 +5966,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -5735,7 +6047,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5747,7 +6059,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5760,7 +6072,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Claim) GetKind() string {
@@ -5824,7 +6136,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +6148,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6161,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -5950,7 +6262,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5962,7 +6274,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5975,7 +6287,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FileSpec) GetName() string {
@@ -6021,7 +6333,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6033,7 +6345,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6046,7 +6358,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -6115,7 +6427,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6439,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6452,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -6202,7 +6514,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6214,7 +6526,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6227,7 +6539,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -6298,7 +6610,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6310,7 +6622,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6323,7 +6635,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -6413,7 +6725,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6737,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6750,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -6639,7 +6951,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6651,7 +6963,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6664,7 +6976,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -6707,7 +7019,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6719,7 +7031,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +7044,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -6806,7 +7118,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6818,7 +7130,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6831,7 +7143,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6999,7 +7311,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7323,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7336,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -7065,7 +7377,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7389,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7402,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -7109,7 +7421,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7433,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7446,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -7161,7 +7473,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7485,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7498,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -7267,7 +7579,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7279,7 +7591,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7292,7 +7604,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -7348,7 +7660,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7360,7 +7672,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7373,7 +7685,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -7443,7 +7755,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7767,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7780,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -7547,7 +7859,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7559,7 +7871,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7572,7 +7884,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -7671,7 +7983,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7683,7 +7995,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7696,7 +8008,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -7729,7 +8041,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7741,7 +8053,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +8066,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -7811,7 +8123,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +8135,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +8148,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -7919,7 +8231,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7931,7 +8243,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7944,7 +8256,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -8160,7 +8472,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8172,7 +8484,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8185,7 +8497,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -8220,7 +8532,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8544,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8557,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Ulimit) GetName() string {
@@ -8313,7 +8625,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8637,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8338,7 +8650,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Mount) GetType() MountType {
@@ -8475,7 +8787,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8487,7 +8799,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8500,7 +8812,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
@@ -8576,7 +8888,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8588,7 +8900,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8601,7 +8913,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Task) GetId() []byte {
@@ -8776,7 +9088,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8788,7 +9100,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8801,7 +9113,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -8889,7 +9201,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8901,7 +9213,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9226,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -9015,7 +9327,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9027,7 +9339,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9040,7 +9352,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -9098,7 +9410,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9422,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9123,7 +9435,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Grant) GetTeam() string {
@@ -9187,7 +9499,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9199,7 +9511,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9212,7 +9524,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -9368,7 +9680,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[67]
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9380,7 +9692,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[67]
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9393,7 +9705,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{67}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -9456,7 +9768,7 @@ type DataPathFault_Peer struct {
 
 func (x *DataPathFault_Peer) Reset() {
 	*x = DataPathFault_Peer{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[74]
+	mi := &file_skep_model_v1_model_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9468,7 +9780,7 @@ func (x *DataPathFault_Peer) String() string {
 func (*DataPathFault_Peer) ProtoMessage() {}
 
 func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[74]
+	mi := &file_skep_model_v1_model_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9481,7 +9793,7 @@ func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault_Peer.ProtoReflect.Descriptor instead.
 func (*DataPathFault_Peer) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *DataPathFault_Peer) GetNode() []byte {
@@ -9549,7 +9861,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x12floating_addresses\x18* \x03(\v2\x1e.skep.model.v1.FloatingAddressR\x11floatingAddressesJ\x04\b\x11\x10\x1e\">\n" +
 	"\x14UnlockKeyReservation\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\fR\x03job\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\x03R\x05until\"\x93\x03\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xb6\x03\n" +
 	"\fCondemnation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x18.skep.model.v1.CondemnedR\x05nodes\x123\n" +
@@ -9564,11 +9876,17 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05roots\x18\n" +
 	" \x03(\fR\x05roots\x12\x1a\n" +
 	"\brotation\x18\v \x01(\fR\brotation\x12\x1a\n" +
-	"\brelocked\x18\f \x01(\bR\brelocked\"K\n" +
+	"\brelocked\x18\f \x01(\bR\brelocked\x12!\n" +
+	"\fknown_access\x18\r \x03(\fR\vknownAccess\"\x84\x01\n" +
 	"\tCondemned\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
-	"\x06remove\x18\x03 \x01(\bR\x06remove\"\x86\x02\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove\x127\n" +
+	"\bexposure\x18\x04 \x01(\v2\x1b.skep.model.v1.NodeExposureR\bexposure\">\n" +
+	"\tExposedCA\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1f\n" +
+	"\vwithout_key\x18\x02 \x01(\bR\n" +
+	"withoutKey\"\x81\x03\n" +
 	"\x0fCondemnationEnd\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x18.skep.model.v1.CondemnedR\x05nodes\x12\x1d\n" +
@@ -9580,7 +9898,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"stragglers\x12\x1f\n" +
 	"\vleft_behind\x18\x06 \x01(\x04R\n" +
 	"leftBehind\x12\x1a\n" +
-	"\brelocked\x18\a \x01(\bR\brelocked\"\x9b\x01\n" +
+	"\brelocked\x18\a \x01(\bR\brelocked\x12!\n" +
+	"\fknown_access\x18\b \x03(\fR\vknownAccess\x12\x1b\n" +
+	"\troot_kept\x18\t \x01(\bR\brootKept\x129\n" +
+	"\vexposed_cas\x18\n" +
+	" \x03(\v2\x18.skep.model.v1.ExposedCAR\n" +
+	"exposedCas\"\x9b\x01\n" +
 	"\aDataKey\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\rR\x06active\x12\x18\n" +
 	"\aoffered\x18\x02 \x01(\rR\aoffered\x12\x14\n" +
@@ -9713,7 +10036,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe9\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x9f\a\n" +
 	"\x04Node\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12+\n" +
@@ -9745,7 +10068,25 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"gone_after\x18  \x01(\x03R\tgoneAfter\x12\x19\n" +
 	"\bleave_by\x18! \x01(\x03R\aleaveBy\x12!\n" +
-	"\fleave_forced\x18\" \x01(\bR\vleaveForcedJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
+	"\fleave_forced\x18\" \x01(\bR\vleaveForced\x124\n" +
+	"\asecrets\x18# \x01(\v2\x1a.skep.model.v1.NodeSecretsR\asecretsJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"`\n" +
+	"\vNodeSecrets\x12\x1a\n" +
+	"\bversions\x18\x01 \x03(\fR\bversions\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1f\n" +
+	"\vwas_manager\x18\x03 \x01(\bR\n" +
+	"wasManager\"\x87\x01\n" +
+	"\fNodeExposure\x126\n" +
+	"\asecrets\x18\x01 \x03(\v2\x1c.skep.model.v1.ExposedSecretR\asecrets\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x01(\bR\n" +
+	"incomplete\x12\x1f\n" +
+	"\vwas_manager\x18\x03 \x01(\bR\n" +
+	"wasManager\"u\n" +
+	"\rExposedSecret\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1a\n" +
+	"\bprevious\x18\x03 \x01(\bR\bprevious\x12\x1c\n" +
+	"\tuncertain\x18\x04 \x01(\bR\tuncertain\"\x93\x02\n" +
 	"\vRenewalWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -10489,7 +10830,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -10528,293 +10869,301 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*UnlockKeyReservation)(nil), // 34: skep.model.v1.UnlockKeyReservation
 	(*Condemnation)(nil),         // 35: skep.model.v1.Condemnation
 	(*Condemned)(nil),            // 36: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),      // 37: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),              // 38: skep.model.v1.DataKey
-	(*KeyHolder)(nil),            // 39: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),          // 40: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),      // 41: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),               // 42: skep.model.v1.RootCA
-	(*RootLink)(nil),             // 43: skep.model.v1.RootLink
-	(*ExternalCA)(nil),           // 44: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),       // 45: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),         // 46: skep.model.v1.RootRotation
-	(*RootKey)(nil),              // 47: skep.model.v1.RootKey
-	(*FormerRoot)(nil),           // 48: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),      // 49: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),        // 50: skep.model.v1.RootStraggler
-	(*Node)(nil),                 // 51: skep.model.v1.Node
-	(*RenewalWait)(nil),          // 52: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),             // 53: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),      // 54: skep.model.v1.NodeDescription
-	(*UnlockKeySave)(nil),        // 55: skep.model.v1.UnlockKeySave
-	(*HostProblem)(nil),          // 56: skep.model.v1.HostProblem
-	(*DockerSocket)(nil),         // 57: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 58: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 59: skep.model.v1.NodeStatus
-	(*DataPathFault)(nil),        // 60: skep.model.v1.DataPathFault
-	(*UnresponsiveTask)(nil),     // 61: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 62: skep.model.v1.NodeCondition
-	(*LogDiskFault)(nil),         // 63: skep.model.v1.LogDiskFault
-	(*Certificate)(nil),          // 64: skep.model.v1.Certificate
-	(*Member)(nil),               // 65: skep.model.v1.Member
-	(*Claim)(nil),                // 66: skep.model.v1.Claim
-	(*File)(nil),                 // 67: skep.model.v1.File
-	(*FileSpec)(nil),             // 68: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 69: skep.model.v1.FileReference
-	(*Network)(nil),              // 70: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 71: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 72: skep.model.v1.Attachment
-	(*Service)(nil),              // 73: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 74: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 75: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 76: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 77: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 78: skep.model.v1.Replicated
-	(*Global)(nil),               // 79: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 80: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 81: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 82: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 83: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 84: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 85: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 86: skep.model.v1.Limits
-	(*Placement)(nil),            // 87: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 88: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 89: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 90: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 91: skep.model.v1.Mount
-	(*VolumeSnapshot)(nil),       // 92: skep.model.v1.VolumeSnapshot
-	(*Task)(nil),                 // 93: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 94: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 95: skep.model.v1.User
-	(*Login)(nil),                // 96: skep.model.v1.Login
-	(*Grant)(nil),                // 97: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 98: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 99: skep.model.v1.TokenUse
-	nil,                          // 100: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 101: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 102: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 103: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 104: skep.model.v1.NodeDescription.UnpinnedVolumesEntry
-	nil,                          // 105: skep.model.v1.Resources.GenericEntry
-	(*DataPathFault_Peer)(nil),   // 106: skep.model.v1.DataPathFault.Peer
-	nil,                          // 107: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 108: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 109: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 110: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 111: skep.model.v1.Service.DefaultPinsEntry
-	nil,                          // 112: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 113: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 114: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 115: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 116: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 117: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 118: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 119: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 120: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 121: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 122: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 123: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 124: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 125: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 126: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 127: skep.model.v1.ClusterVolumeReport
-	(*ImageInventory)(nil),       // 128: skep.model.v1.ImageInventory
-	(*VolumeGeneration)(nil),     // 129: skep.model.v1.VolumeGeneration
-	(*MisplacedData)(nil),        // 130: skep.model.v1.MisplacedData
-	(*DeletionMark)(nil),         // 131: skep.model.v1.DeletionMark
-	(*FileRotation)(nil),         // 132: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 133: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 134: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 135: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 136: skep.model.v1.OneOff
-	(*DeployedJob)(nil),          // 137: skep.model.v1.DeployedJob
-	(*ReplicatedJob)(nil),        // 138: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 139: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 140: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 141: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 142: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 143: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 144: skep.model.v1.Device
-	(BindRecursion)(0),           // 145: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 146: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 147: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 148: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 149: skep.model.v1.Readiness
+	(*ExposedCA)(nil),            // 37: skep.model.v1.ExposedCA
+	(*CondemnationEnd)(nil),      // 38: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 39: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 40: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 41: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 42: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 43: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 44: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 45: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 46: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 47: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 48: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 49: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 50: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 51: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 52: skep.model.v1.Node
+	(*NodeSecrets)(nil),          // 53: skep.model.v1.NodeSecrets
+	(*NodeExposure)(nil),         // 54: skep.model.v1.NodeExposure
+	(*ExposedSecret)(nil),        // 55: skep.model.v1.ExposedSecret
+	(*RenewalWait)(nil),          // 56: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 57: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 58: skep.model.v1.NodeDescription
+	(*UnlockKeySave)(nil),        // 59: skep.model.v1.UnlockKeySave
+	(*HostProblem)(nil),          // 60: skep.model.v1.HostProblem
+	(*DockerSocket)(nil),         // 61: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 62: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 63: skep.model.v1.NodeStatus
+	(*DataPathFault)(nil),        // 64: skep.model.v1.DataPathFault
+	(*UnresponsiveTask)(nil),     // 65: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 66: skep.model.v1.NodeCondition
+	(*LogDiskFault)(nil),         // 67: skep.model.v1.LogDiskFault
+	(*Certificate)(nil),          // 68: skep.model.v1.Certificate
+	(*Member)(nil),               // 69: skep.model.v1.Member
+	(*Claim)(nil),                // 70: skep.model.v1.Claim
+	(*File)(nil),                 // 71: skep.model.v1.File
+	(*FileSpec)(nil),             // 72: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 73: skep.model.v1.FileReference
+	(*Network)(nil),              // 74: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 75: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 76: skep.model.v1.Attachment
+	(*Service)(nil),              // 77: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 78: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 79: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 80: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 81: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 82: skep.model.v1.Replicated
+	(*Global)(nil),               // 83: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 84: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 85: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 86: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 87: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 88: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 89: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 90: skep.model.v1.Limits
+	(*Placement)(nil),            // 91: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 92: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 93: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 94: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 95: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 96: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 97: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 98: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 99: skep.model.v1.User
+	(*Login)(nil),                // 100: skep.model.v1.Login
+	(*Grant)(nil),                // 101: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 102: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 103: skep.model.v1.TokenUse
+	nil,                          // 104: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 105: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 106: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 107: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 108: skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	nil,                          // 109: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 110: skep.model.v1.DataPathFault.Peer
+	nil,                          // 111: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 112: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 113: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 114: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 115: skep.model.v1.Service.DefaultPinsEntry
+	nil,                          // 116: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 117: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 118: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 119: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 120: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 121: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 122: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 123: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 124: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 125: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 126: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 127: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 128: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 129: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 130: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 131: skep.model.v1.ClusterVolumeReport
+	(*ImageInventory)(nil),       // 132: skep.model.v1.ImageInventory
+	(*VolumeGeneration)(nil),     // 133: skep.model.v1.VolumeGeneration
+	(*MisplacedData)(nil),        // 134: skep.model.v1.MisplacedData
+	(*DeletionMark)(nil),         // 135: skep.model.v1.DeletionMark
+	(*FileRotation)(nil),         // 136: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 137: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 138: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 139: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 140: skep.model.v1.OneOff
+	(*DeployedJob)(nil),          // 141: skep.model.v1.DeployedJob
+	(*ReplicatedJob)(nil),        // 142: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 143: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 144: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 145: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 146: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 147: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 148: skep.model.v1.Device
+	(BindRecursion)(0),           // 149: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 150: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 151: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 152: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 153: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	40,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	42,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	38,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	39,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	41,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	43,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	39,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	40,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	37,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	119, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	38,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	123, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	120, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	121, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	122, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	124, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	125, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	126, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
 	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	36,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	50,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	100, // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	41,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	123, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	124, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
-	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	125, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
-	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	46,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	48,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	49,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	44,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	45,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	43,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
-	7,   // 32: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	47,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	47,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 35: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	44,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 37: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	50,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	32,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	53,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	54,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	59,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	64,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	64,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	52,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	101, // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	58,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	102, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	103, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	57,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	126, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	127, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
-	56,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
-	128, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
-	55,  // 60: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
-	129, // 61: skep.model.v1.NodeDescription.volume_generations:type_name -> skep.model.v1.VolumeGeneration
-	104, // 62: skep.model.v1.NodeDescription.unpinned_volumes:type_name -> skep.model.v1.NodeDescription.UnpinnedVolumesEntry
-	25,  // 63: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	105, // 64: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 65: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 66: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	62,  // 67: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	61,  // 68: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	60,  // 69: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	63,  // 70: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	130, // 71: skep.model.v1.NodeStatus.misplaced_data:type_name -> skep.model.v1.MisplacedData
-	131, // 72: skep.model.v1.NodeStatus.last_deletion:type_name -> skep.model.v1.DeletionMark
-	106, // 73: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 74: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 75: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 76: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 77: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 78: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 79: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 80: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 81: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	68,  // 82: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	132, // 83: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	107, // 84: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 85: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	71,  // 86: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	108, // 87: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	109, // 88: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 89: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	76,  // 90: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	82,  // 91: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	75,  // 92: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	72,  // 93: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	133, // 94: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	134, // 95: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	110, // 96: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	135, // 97: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	74,  // 98: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	136, // 99: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	111, // 100: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
-	137, // 101: skep.model.v1.Service.deployed_job:type_name -> skep.model.v1.DeployedJob
-	112, // 102: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	78,  // 103: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	79,  // 104: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	138, // 105: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	139, // 106: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	80,  // 107: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	80,  // 108: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	81,  // 109: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 110: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	77,  // 111: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	140, // 112: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 113: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 114: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 115: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 116: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 117: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 118: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 119: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	84,  // 120: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	88,  // 121: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	58,  // 122: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	86,  // 123: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	87,  // 124: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	85,  // 125: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	77,  // 126: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	69,  // 127: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	69,  // 128: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	141, // 129: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	142, // 130: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	113, // 131: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	91,  // 132: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	114, // 133: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	90,  // 134: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	89,  // 135: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	143, // 136: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	144, // 137: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 138: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 139: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	115, // 140: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	116, // 141: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	145, // 142: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	92,  // 143: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 144: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 145: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	94,  // 146: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	72,  // 147: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	146, // 148: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	147, // 149: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 150: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	148, // 151: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	149, // 152: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 153: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 154: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	64,  // 155: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	64,  // 156: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	97,  // 157: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	96,  // 158: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	117, // 159: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 160: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 161: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 162: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	118, // 163: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	99,  // 164: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 165: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 166: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	167, // [167:167] is the sub-list for method output_type
-	167, // [167:167] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	54,  // 15: skep.model.v1.Condemned.exposure:type_name -> skep.model.v1.NodeExposure
+	36,  // 16: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	51,  // 17: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	37,  // 18: skep.model.v1.CondemnationEnd.exposed_cas:type_name -> skep.model.v1.ExposedCA
+	104, // 19: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	42,  // 20: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 21: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	127, // 22: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	128, // 23: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	22,  // 24: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
+	129, // 25: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	4,   // 26: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 27: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	47,  // 28: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	49,  // 29: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	50,  // 30: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	45,  // 31: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	46,  // 32: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	44,  // 33: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 34: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	48,  // 35: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	48,  // 36: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 37: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	45,  // 38: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 39: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	51,  // 40: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	32,  // 41: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	57,  // 42: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 43: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 44: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	58,  // 45: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	63,  // 46: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	68,  // 47: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	68,  // 48: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	56,  // 49: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	53,  // 50: skep.model.v1.Node.secrets:type_name -> skep.model.v1.NodeSecrets
+	55,  // 51: skep.model.v1.NodeExposure.secrets:type_name -> skep.model.v1.ExposedSecret
+	28,  // 52: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	105, // 53: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 54: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 55: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	62,  // 56: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	106, // 57: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	107, // 58: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	61,  // 59: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	130, // 60: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	131, // 61: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	60,  // 62: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
+	132, // 63: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
+	59,  // 64: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
+	133, // 65: skep.model.v1.NodeDescription.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	108, // 66: skep.model.v1.NodeDescription.unpinned_volumes:type_name -> skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	25,  // 67: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	109, // 68: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 69: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 70: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	66,  // 71: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	65,  // 72: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	64,  // 73: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	67,  // 74: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	134, // 75: skep.model.v1.NodeStatus.misplaced_data:type_name -> skep.model.v1.MisplacedData
+	135, // 76: skep.model.v1.NodeStatus.last_deletion:type_name -> skep.model.v1.DeletionMark
+	110, // 77: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 78: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 79: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 80: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 81: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 82: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 83: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 84: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 85: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	72,  // 86: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	136, // 87: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	111, // 88: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 89: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	75,  // 90: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	112, // 91: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	113, // 92: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 93: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	80,  // 94: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	86,  // 95: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	79,  // 96: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	76,  // 97: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	137, // 98: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	138, // 99: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	114, // 100: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	139, // 101: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	78,  // 102: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	140, // 103: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	115, // 104: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
+	141, // 105: skep.model.v1.Service.deployed_job:type_name -> skep.model.v1.DeployedJob
+	116, // 106: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	82,  // 107: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	83,  // 108: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	142, // 109: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	143, // 110: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	84,  // 111: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	84,  // 112: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	85,  // 113: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 114: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	81,  // 115: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	144, // 116: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 117: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 118: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 119: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 120: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 121: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 122: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 123: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	88,  // 124: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	92,  // 125: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	62,  // 126: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	90,  // 127: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	91,  // 128: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	89,  // 129: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	81,  // 130: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	73,  // 131: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	73,  // 132: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	145, // 133: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	146, // 134: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	117, // 135: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	95,  // 136: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	118, // 137: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	94,  // 138: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	93,  // 139: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	147, // 140: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	148, // 141: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 142: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 143: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	119, // 144: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	120, // 145: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	149, // 146: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	96,  // 147: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 148: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 149: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	98,  // 150: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	76,  // 151: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	150, // 152: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	151, // 153: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 154: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	152, // 155: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	153, // 156: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 157: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 158: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	68,  // 159: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	68,  // 160: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	101, // 161: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	100, // 162: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	121, // 163: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 164: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 165: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 166: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	122, // 167: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	103, // 168: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 169: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 170: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	171, // [171:171] is the sub-list for method output_type
+	171, // [171:171] is the sub-list for method input_type
+	171, // [171:171] is the sub-list for extension type_name
+	171, // [171:171] is the sub-list for extension extendee
+	0,   // [0:171] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10840,24 +11189,24 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_volume_generation_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[8].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[37].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[44].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[9].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[41].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[48].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[54].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[62].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[64].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[66].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[68].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   87,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
