@@ -24,8 +24,10 @@ const CompromisedHelp = "--compromised is for a manager that an attacker may con
 	"Then the data key, the unlock key (with autolock) and the root are replaced, in this order, and new default join tokens are created. " +
 	"Nodes and users that have not renewed their certificates by the deadline lose access, except with --on-straggler wait. " +
 	"At the end, the command lists the secrets of services that the node could read, with the commands that replace them. " +
+	"For a worker that has never been a manager, it lists only the secrets that the worker has received. " +
+	"The root and the authentication key of an external CA are not replaced, and the exit code is 4 while the node can still use that CA. " +
 	"If the command is interrupted, the managers continue; run it again to follow the progress. " +
-	"Without --force, the command only prints what it would do. The exit codes are those of \"ctl swarm ca --rotate\"."
+	"Without --force, the command only prints what it would do. The other exit codes are those of \"ctl swarm ca --rotate\"."
 
 // NewBackupText follows each replacement of the root.
 const NewBackupText = `earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`
@@ -94,11 +96,11 @@ func parseCompromisedFlags(c *cli.Context, remove bool) (*compromisedCommand, er
 
 // run prints the effects of the command, or sends the request and follows it to its end.
 func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, limit time.Duration) error {
-	v, err := cc.order(ctx, api, limit)
+	before, v, err := cc.order(ctx, api, limit)
 	if err != nil {
 		return err
 	}
-	r := newRecovery(api, cc, v)
+	r := newRecovery(api, cc, before, v)
 	p := newProgressView(api, r, cc.json, cc.quiet)
 	if cc.detach {
 		return p.detach(v)
@@ -119,10 +121,15 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 		return err
 	}
 	if iostreams.Code(err) != iostreams.ExitDeadline && !cc.json && !cc.quiet {
-		api.Streams().Info(NewBackupText)
+		if r.line(p.last).RootKept {
+			api.Streams().Info(`earlier backups contain the previous keys and tokens: save a new one with "ctl swarm backup", unless a schedule does that`)
+		} else {
+			api.Streams().Info(NewBackupText)
+		}
 		showLoginAddress(ctx, api, limit)
 	}
-	return cmp.Or(err, r.showSecrets(ctx, p.last, limit))
+	listErr := r.showSecrets(ctx, p.last, limit)
+	return cmp.Or(err, r.finishExternalCAs(p.last), listErr)
 }
 
 // showLoginAddress prints the address that replaces all earlier ones, if the swarm has issuers.
@@ -140,24 +147,28 @@ func (cc *compromisedCommand) followCommand() string {
 	return cc.command + " " + strings.Join(cc.refs, " ")
 }
 
-// order declares each node compromised. limit is the timeout.
-func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (v *controlv1.RootView, err error) {
+// order declares each node compromised. It also returns the cluster before that. limit is the timeout.
+func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (before *modelv1.Cluster, v *controlv1.RootView, err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
+	cluster, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+	if err != nil {
+		return nil, nil, err
+	}
 	if !cc.force {
-		if err := cc.checkConfirmed(ctx, api); err != nil {
-			return nil, err
+		if err := cc.checkConfirmed(ctx, api, cluster); err != nil {
+			return nil, nil, err
 		}
 	}
 	if err := cc.confirmPrefixes(ctx, api); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, ref := range cc.refs {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CondemnNode, &controlv1.CondemnNodeRequest{
 			RequestId: conn.RequestID(), Ref: ref, Remove: cc.ask.GetRemove(), Deadline: cc.ask.GetDeadline(), OnStraggler: cc.ask.GetOnStraggler(),
 		})
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		v = resp.GetRoot()
 		api.Streams().Warnings(resp.GetWarnings())
@@ -165,7 +176,7 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 			api.Streams().Info("the keys and tokens that %s knew are already being replaced, requested by %s; following it", ref, v.GetCondemnation().GetBy())
 		}
 	}
-	return v, nil
+	return cluster.GetCluster(), v, nil
 }
 
 // confirmPrefixes confirms all nodes before the first request, and replaces short prefixes by whole ids.
@@ -184,7 +195,7 @@ func (cc *compromisedCommand) confirmPrefixes(ctx context.Context, api *conn.Con
 
 // checkConfirmed returns nil if everything requested is already in progress. Otherwise it
 // returns an error that describes the effects of the command.
-func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn) error {
+func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn, cluster *controlv1.GetClusterResponse) error {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{})
 	if err != nil {
 		return err
@@ -195,10 +206,6 @@ func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn
 	}
 	if !fresh {
 		return nil
-	}
-	cluster, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
-	if err != nil {
-		return err
 	}
 	nodes, _, err := conn.ListNodes(ctx, api, nil)
 	if err != nil {
@@ -235,6 +242,15 @@ func (cc *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*
 	tokens := "the default join tokens"
 	if n := c.GetActiveTokens(); n > 0 {
 		tokens += " and " + formatter.Count(uint64(n), "other token")
+	}
+	if keepsRoot(c.GetCluster().GetRoot()) {
+		keys = "the data key"
+		if c.GetCluster().GetSpec().GetAutolock() {
+			keys += " and the unlock key"
+		}
+		return fmt.Sprintf("nothing was changed. %s would be %s; %s would be revoked; %s would be replaced; "+
+			"the root and the authentication key of the external CA would not be replaced, and a manager can get any certificate until you change that key",
+			strings.Join(cc.refs, ", "), what, tokens, keys)
 	}
 	fmt.Fprintf(b, "nothing was changed. %s would be %s; %s would be revoked, without new ones until the root is replaced; %s; ",
 		strings.Join(cc.refs, ", "), what, tokens, keys)

@@ -24,7 +24,7 @@ import (
 // for each change. Fields are added but never removed.
 type compromisedLine struct {
 	Time time.Time `json:"time"`
-	// Step is out, data-key, root; done, or left-behind.
+	// Step is out, data-key, root; done, exposed or left-behind.
 	Step  string            `json:"step"`
 	ID    string            `json:"id"`
 	By    string            `json:"by,omitempty"`
@@ -39,12 +39,17 @@ type compromisedLine struct {
 	Stragglers []caStraggler `json:"stragglers,omitempty"`
 	// Rotation is the root rotation, in the format of "ctl swarm ca --format json".
 	Rotation *caLine `json:"rotation,omitempty"`
+	// RootKept reports that the root stays, because an external CA has its key.
+	RootKept   bool        `json:"root_kept,omitempty"`
+	ExposedCAs []exposedCA `json:"exposed_external_cas,omitempty"`
 }
 
 type compromisedNode struct {
 	ID     string `json:"id"`
 	Name   string `json:"name"`
 	Remove bool   `json:"remove"`
+	// Secrets is absent if the node may know every secret.
+	Secrets []exposedSecret `json:"secrets,omitzero"`
 }
 
 var compromisedSteps = map[modelv1.CondemnationStep]string{
@@ -59,6 +64,7 @@ func newCompromisedLine(v *controlv1.RootView) compromisedLine {
 	if c := v.GetCondemnation(); c != nil {
 		l.Step, l.ID, l.By, l.Nodes = compromisedSteps[c.GetStep()], hex.EncodeToString(c.GetId()), c.GetBy(), newCompromisedNodes(c.GetNodes())
 		l.Started, l.UnlockKey = formatter.Time(c.GetStartedAt()), c.GetRelocked()
+		l.RootKept = c.GetStep() == modelv1.CondemnationStep_CONDEMNATION_STEP_ROOT && len(c.GetRotation()) == 0
 		if v.GetRotation() != nil && c.GetStep() == modelv1.CondemnationStep_CONDEMNATION_STEP_ROOT {
 			r := newCALine(v)
 			l.Rotation, l.Behind, l.Stragglers = &r, r.Behind, r.Stragglers
@@ -72,12 +78,13 @@ func newCompromisedLine(v *controlv1.RootView) compromisedLine {
 	if l.Behind > 0 {
 		l.Step = "left-behind"
 	}
+	l.setExternal(e.GetRootKept(), e.GetExposedCas())
 	return l
 }
 
 func newCompromisedNodes(nodes []*modelv1.Condemned) (out []compromisedNode) {
 	for _, n := range nodes {
-		out = append(out, compromisedNode{ID: formatter.ID(n.GetNode()), Name: n.GetName(), Remove: n.GetRemove()})
+		out = append(out, compromisedNode{ID: formatter.ID(n.GetNode()), Name: n.GetName(), Remove: n.GetRemove(), Secrets: newExposedSecrets(n.GetExposure())})
 	}
 	return out
 }
@@ -113,8 +120,11 @@ func (l compromisedLine) frame() []progress.Line {
 		"data-key": "replacing the data key",
 		"root":     "replacing the root",
 	}[l.Step]
+	if l.Step == "root" && l.RootKept {
+		head = "keeping the root of the external CA"
+	}
 	if l.Step == "root" && l.UnlockKey {
-		head = "unlock key replaced, replacing the root"
+		head = "unlock key replaced, " + head
 	}
 	lines := []progress.Line{{Text: fmt.Sprintf("compromised %s %s: %s", noun, l.nodeNames(), head)}}
 	if l.Rotation != nil {
@@ -128,10 +138,12 @@ type recovery struct {
 	api   *conn.Conn
 	order *compromisedCommand
 	id    []byte
+	// cluster is the cluster before the request.
+	cluster *modelv1.Cluster
 }
 
-func newRecovery(api *conn.Conn, cc *compromisedCommand, v *controlv1.RootView) *recovery {
-	r := &recovery{api: api, order: cc, id: v.GetCondemnation().GetId()}
+func newRecovery(api *conn.Conn, cc *compromisedCommand, cluster *modelv1.Cluster, v *controlv1.RootView) *recovery {
+	r := &recovery{api: api, order: cc, cluster: cluster, id: v.GetCondemnation().GetId()}
 	if v.GetCondemnation() == nil { // the recovery ended before the first view
 		r.id = v.GetCondemned().GetId()
 	}
@@ -143,12 +155,15 @@ func (r *recovery) detached(v *controlv1.RootView) error {
 		return err
 	}
 	r.api.Streams().Info("with autolock, the unlock key is replaced too: \"ctl swarm unlock-key\" shows the new one as soon as the root is being replaced")
-	r.api.Streams().Info("afterwards, replace the secrets of services with \"ctl secret rotate\": the node could read all that \"ctl secret ls\" lists")
+	if keepsRoot(r.cluster.GetRoot()) {
+		r.api.Streams().Info("the root and the authentication key of the external CA are not replaced: afterwards, set a new key with \"ctl swarm update --external-ca\"")
+	}
+	r.api.Streams().Info("afterwards, replace the secrets of services with \"ctl secret rotate\": a manager could read all that \"ctl secret ls\" lists, and \"ctl audit ls\" names those of a removed worker")
 	r.api.Streams().Info("give each backup job of volumes new credentials, a new key and a new location with \"ctl volume backup create\"")
 	return nil
 }
 
-func (r *recovery) status(v *controlv1.RootView) status { return newCompromisedLine(v) }
+func (r *recovery) status(v *controlv1.RootView) status { return r.line(v) }
 
 func (r *recovery) check(v *controlv1.RootView) error {
 	switch c := v.GetCondemnation(); {
@@ -161,13 +176,20 @@ func (r *recovery) check(v *controlv1.RootView) error {
 }
 
 func (r *recovery) result(v *controlv1.RootView) error {
-	l := newCompromisedLine(v)
+	l := r.line(v)
 	if l.Behind > 0 {
+		outcome := "all keys and tokens that " + l.nodeNames() + " knew were replaced, but"
+		if len(l.ExposedCAs) > 0 {
+			outcome = l.exposedText() + ", and"
+		}
 		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
-			Err: fmt.Errorf("all keys and tokens that %s knew were replaced, but these nodes or users have not renewed (%d): %s%s", l.nodeNames(), l.Behind, caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names(), unlockKeyNote(l))}
+			Err: fmt.Errorf("%s these nodes or users have not renewed (%d): %s%s", outcome, l.Behind, caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names(), unlockKeyNote(l))}
 	}
 	if r.order.json || r.order.quiet {
 		return nil
+	}
+	if len(l.ExposedCAs) > 0 {
+		return r.api.Streams().Println("The swarm's own keys and tokens that %s knew were replaced. The root and the access to the external CA are unchanged.", l.nodeNames())
 	}
 	return r.api.Streams().Println("All keys and tokens that %s knew were replaced.", l.nodeNames())
 }

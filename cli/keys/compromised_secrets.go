@@ -22,6 +22,13 @@ func (r *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit
 	}
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
+	nodes := v.GetCondemnation().GetNodes()
+	if v.GetCondemnation() == nil {
+		nodes = v.GetCondemned().GetNodes()
+	}
+	if !slices.ContainsFunc(nodes, func(n *modelv1.Condemned) bool { return n.GetExposure() == nil }) {
+		return r.showSecretsOfWorkers(ctx, nodes)
+	}
 	secrets, _, err := conn.ListSecrets(ctx, r.api, nil)
 	if err != nil {
 		return fmt.Errorf("list the secrets that %s could read: %w", newCompromisedLine(v).nodeNames(), err)
@@ -38,29 +45,56 @@ func (r *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit
 	slices.SortFunc(secrets, func(a, b *modelv1.File) int {
 		return natural.Compare(a.GetSpec().GetName(), b.GetSpec().GetName())
 	})
-	services, err := conn.ListServices(ctx, r.api, nil)
+	advise, err := loadAdviser(ctx, r.api)
 	if err != nil {
-		return fmt.Errorf("list the backup jobs: %w", err)
+		return err
 	}
-	cluster, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
-	if err != nil {
-		return fmt.Errorf("read the schedule of the backups: %w", err)
-	}
-	return r.api.Streams().Println("%s", replacementAdvice(newCompromisedLine(v).nodeNames(), secrets, services, cluster.GetCluster()))
+	return r.api.Streams().Println("%s", advise.commands(newCompromisedLine(v).nodeNames()+" could read", secrets))
 }
 
-// replacementAdvice returns the commands that replace the secrets which the nodes could read. The secrets of backups get the
-// commands that test the new data first.
-func replacementAdvice(nodes string, secrets []*modelv1.File, services []*controlv1.ServiceView, cluster *modelv1.Cluster) string {
+// showSecretsOfWorkers lists the secrets of nodes that have never been managers.
+func (r *recovery) showSecretsOfWorkers(ctx context.Context, nodes []*modelv1.Condemned) error {
+	advise, err := loadAdviser(ctx, r.api)
+	if err != nil {
+		return err
+	}
+	var parts []string
+	for _, n := range nodes {
+		parts = append(parts, exposureAdvice(n.GetName(), n.GetExposure(), advise))
+	}
+	return r.api.Streams().Println("%s", strings.Join(parts, "\n"))
+}
+
+// An adviser knows which secrets belong to backups.
+type adviser struct {
+	services []*controlv1.ServiceView
+	cluster  *modelv1.Cluster
+}
+
+func loadAdviser(ctx context.Context, api *conn.Conn) (adviser, error) {
+	services, err := conn.ListServices(ctx, api, nil)
+	if err != nil {
+		return adviser{}, fmt.Errorf("list the backup jobs: %w", err)
+	}
+	cluster, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+	if err != nil {
+		return adviser{}, fmt.Errorf("read the schedule of the backups: %w", err)
+	}
+	return adviser{services, cluster.GetCluster()}, nil
+}
+
+// commands returns the commands that replace secrets. The secrets of backups get the commands that test the new data first.
+// subject begins each heading, such as "dev02 could read".
+func (a adviser) commands(subject string, secrets []*modelv1.File) string {
 	var commands, jobCommands []string
 	for _, secret := range secrets {
 		name := secret.GetSpec().GetName()
-		jobs, hasOtherUsers := backupJobsWith(name, services)
+		jobs, hasOtherUsers := backupJobsWith(name, a.services)
 		for _, job := range jobs {
 			jobCommands = append(jobCommands, backupspec.NewKeyCommand(job.GetService().GetSpec().GetName(), job.GetTemplate()))
 		}
 		switch {
-		case backupspec.IsSwarmLogin(cluster, secret):
+		case backupspec.IsSwarmLogin(a.cluster, secret):
 			commands = append(commands, "ctl swarm update --backup-login-file FILE")
 		case len(jobs) == 0 || hasOtherUsers:
 			commands = append(commands, "ctl secret rotate "+name+" FILE")
@@ -69,13 +103,13 @@ func replacementAdvice(nodes string, secrets []*modelv1.File, services []*contro
 	var lines []string
 	add := func(heading string, commands []string) {
 		if len(commands) > 0 {
-			lines = append(lines, nodes+heading+"\n    "+strings.Join(commands, "\n    "))
+			lines = append(lines, subject+heading+"\n    "+strings.Join(commands, "\n    "))
 		}
 	}
 	slices.Sort(jobCommands)
-	add(" could read the keys and credentials of volume backups. Keep the old key files for the old backups. "+
+	add(" the keys and credentials of volume backups. Keep the old key files for the old backups. "+
 		"Create new credentials, a new key (openssl rand -hex 32) and a new location, then run:", slices.Compact(jobCommands))
-	add(" could read these secrets of services. Change the passwords and keys in them, then run:", commands)
+	add(" these secrets of services. Change the passwords and keys in them, then run:", commands)
 	return strings.Join(lines, "\n")
 }
 

@@ -300,7 +300,7 @@ var happenings = map[string]string{
 	"service-ca-rotated": "got a new CA for services", "root-rotation-start": "began a rotation of its root CA",
 	"root-rotation-phase": "continued the rotation of its root CA", "root-rotation-end": "ended the rotation of its root CA",
 	"unpin": "was unpinned", "driver-failed": "has a driver that fails",
-	"condemn-start": "began to replace its keys", "condemn-step": "continued to replace its keys", "condemn-end": "replaced its keys",
+	"condemn-start": "began to replace its keys", "condemn-step": "continued to replace its keys", "condemn-end": "ended the replacement of its keys",
 }
 
 // volumeHappenings has the words for the actions of volumes that the name of a node follows.
