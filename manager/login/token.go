@@ -71,7 +71,7 @@ func Audience(spec *modelv1.IssuerSpec, cluster id.ID) string {
 func (t *Token) FindIssuer(issuers iter.Seq[*modelv1.Issuer], cluster id.ID, key ca.Digest) (*modelv1.Issuer, error) {
 	var wanted []string
 	for i := range issuers {
-		if i.GetSpec().GetUrl() != t.claims.One("iss") {
+		if i.GetSpec().GetUrl() != t.issuerURL() {
 			continue
 		}
 		if t.isFor(i.GetSpec(), cluster, key) {
@@ -89,6 +89,14 @@ func (t *Token) FindIssuer(issuers iter.Seq[*modelv1.Issuer], cluster id.ID, key
 	default:
 		return nil, fmt.Errorf("it has the audience %.100q: want only %s", audience, strings.Join(wanted, " or "))
 	}
+}
+
+// issuerURL returns the claim "iss". Google documents a second spelling of its URL.
+func (t *Token) issuerURL() string {
+	if iss := t.claims.One("iss"); iss != "accounts.google.com" {
+		return iss
+	}
+	return "https://accounts.google.com"
 }
 
 var errOtherKey = errors.New("it was requested for another key or another swarm")

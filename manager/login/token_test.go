@@ -18,6 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/claims"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/login/logintest"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -118,6 +119,15 @@ func TestATokenIsRefusedWithItsReason(t *testing.T) {
 		_, err := verify(issuers, tt.token)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %q", tt.name, err, tt.want)
+		}
+	}
+}
+
+func TestGoogleHasTwoSpellingsOfItsURL(t *testing.T) {
+	t.Parallel()
+	for iss, want := range map[string]string{"accounts.google.com": "https://accounts.google.com", "https://accounts.google.com": "https://accounts.google.com", "login.example": "login.example"} {
+		if got := (&Token{claims: claims.Set{"iss": {iss}}}).issuerURL(); got != want {
+			t.Errorf("%s: got %s, want %s", iss, got, want)
 		}
 	}
 }
