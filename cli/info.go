@@ -348,12 +348,7 @@ func newJoinTokens(g *controlv1.GetClusterResponse) joinTokens {
 		Standing: !c.GetSpec().GetNoStandingTokens(), Made: g.GetActiveTokens(), Pending: g.GetPendingNodes(),
 		PreviousUntil: formatter.Time(c.GetPreviousUntil()),
 	}
-	if every := c.GetSpec().GetTokenRotation(); every > 0 && j.Standing {
-		j.RotationInterval = time.Duration(every)
-		if c.GetTokensRotatedAt() > 0 {
-			j.NextRotation = formatter.Time(c.GetTokensRotatedAt() + every)
-		}
-	}
+	j.RotationInterval, j.NextRotation = clusterspec.TokenRotation(c), formatter.Time(clusterspec.NextTokenRotation(c))
 	return j
 }
 

@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -94,7 +95,7 @@ var settings = []setting{
 			s.Witness = modelv1.WitnessMode(mode)
 			return want(ok && mode != 0, "manual or auto")
 		}},
-	{"token-rotation", "rotate the default join tokens every `TIME`; the previous ones stay valid for one hour (off: never)", "off",
+	{"token-rotation", "rotate the default join tokens every `TIME`; the previous ones stay valid for one hour (off: never)", "24h",
 		func(s *modelv1.ClusterSpec, text string) (err error) {
 			if text == "off" {
 				text = "0s"
@@ -102,9 +103,10 @@ var settings = []setting{
 			if s.TokenRotation, err = duration(text, 0, 0); err != nil {
 				return err
 			}
-			return want(s.TokenRotation == 0 || s.TokenRotation >= int64(clusterspec.MinTokenRotation), "at least "+clusterspec.MinTokenRotation.String()+", or off")
+			s.TokenRotation = cmp.Or(s.TokenRotation, int64(clusterspec.NoTokenRotation))
+			return want(s.TokenRotation >= int64(clusterspec.MinTokenRotation), "at least "+clusterspec.MinTokenRotation.String()+", or off")
 		}},
-	{"root-rotation", "rotate the root CA `TIME` after the last rotation, at least 24h; the rotation waits for absent nodes and users (off: never)", "off",
+	{"root-rotation", "rotate the root CA `TIME` after the last rotation, at least 24h; the rotation waits for absent nodes (off: never)", "off",
 		func(s *modelv1.ClusterSpec, text string) (err error) {
 			if s.RootRotation = 0; text != "off" && text != "0" {
 				s.RootRotation, err = duration(text, clusterspec.MinRootRotation, clusterspec.MaxRootRotation)

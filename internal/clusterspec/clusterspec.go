@@ -32,8 +32,6 @@ const (
 	MinLease     = 3 // heartbeats
 	// MinDeadManagerRemoval is longer than a restart of the daemon takes.
 	MinDeadManagerRemoval = time.Minute
-	// MinTokenRotation leaves enough time to use a displayed token.
-	MinTokenRotation = 10 * time.Minute
 	// MinExclusiveGrace lets a program end by itself.
 	MinExclusiveGrace = 100 * time.Millisecond
 )

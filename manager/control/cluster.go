@@ -217,7 +217,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	dead := time.Duration(spec.GetDeadManagerRemoval())
 	f.Check(dead == 0 || dead >= clusterspec.MinDeadManagerRemoval, "dead manager removal %v: at least %v, or 0 for never", dead, clusterspec.MinDeadManagerRemoval)
 	rotation := time.Duration(spec.GetTokenRotation())
-	f.Check(rotation == 0 || rotation >= clusterspec.MinTokenRotation, "token rotation %v: at least %v, or 0 for never", rotation, clusterspec.MinTokenRotation)
+	f.Check(rotation == 0 || rotation >= clusterspec.MinTokenRotation, "token rotation %v: at least %v, or 0 for the default", rotation, clusterspec.MinTokenRotation)
 	roots := time.Duration(spec.GetRootRotation())
 	f.Check(roots == 0 || roots >= clusterspec.MinRootRotation && roots <= clusterspec.MaxRootRotation,
 		"root rotation %v: want %v to %v, or 0 for never", roots, clusterspec.MinRootRotation, clusterspec.MaxRootRotation)

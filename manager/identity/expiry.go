@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -69,9 +70,9 @@ func (reg *Registry) expireOnce(ctx context.Context) error {
 // rotateDefaultTokens returns a copy of the cluster with its default tokens rotated or expired, or
 // nil if nothing changes.
 func rotateDefaultTokens(c *modelv1.Cluster, at time.Time, worker, manager []byte) *modelv1.Cluster {
-	every, nanos := c.GetSpec().GetTokenRotation(), at.UnixNano()
-	off := every == 0 || c.GetSpec().GetNoStandingTokens() || c.GetCondemnation() != nil // there are no default tokens then
-	due := !off && (c.GetTokensRotatedAt() == 0 || nanos >= c.GetTokensRotatedAt()+every)
+	every, nanos := int64(clusterspec.TokenRotation(c)), at.UnixNano()
+	off := every == 0 || c.GetCondemnation() != nil // there are no default tokens during the recovery
+	due := !off && nanos >= clusterspec.NextTokenRotation(c)
 	over := c.GetPreviousUntil() != 0 && nanos >= c.GetPreviousUntil()
 	if !due && !over && (!off || c.GetTokensRotatedAt() == 0) {
 		return nil

@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/identity"
 	"github.com/skep-project/skep/manager/store"
@@ -115,6 +117,36 @@ func TestDefaultTokenRotation(t *testing.T) {
 		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(24 * time.Hour) })
 		if c = e.advance(23 * time.Hour); !bytes.Equal(c.GetWorkerToken(), third) {
 			t.Error("tokens were rotated by the interval from before rotation was disabled")
+		}
+	})
+}
+
+func (e *expiryTest) setLevel(level uint32) {
+	e.Helper()
+	e.edit(func(tx *store.Tx) error {
+		c := proto.CloneOf(tx.Cluster())
+		c.FeatureLevel = level
+		return tx.PutCluster(c)
+	})
+}
+
+func TestTheDefaultTokensRotateDailyFromTheSeventhLevel(t *testing.T) {
+	runExpiry(t, func(e *expiryTest) {
+		if c := e.advance(100 * time.Hour); string(c.GetWorkerToken()) != "w" {
+			t.Fatal("the tokens were rotated below level 7")
+		}
+		e.setLevel(featurelevel.Seventh)
+		e.waitForRun()
+		if c := e.advance(23 * time.Hour); string(c.GetWorkerToken()) != "w" {
+			t.Fatal("the tokens were rotated less than a day after the level rose")
+		}
+		c := e.advance(61 * time.Minute)
+		if string(c.GetWorkerToken()) == "w" || string(c.GetManagerToken()) == "m" || string(c.GetPreviousWorkerToken()) != "w" {
+			t.Fatalf("after a day: %v, want new tokens and the previous ones", c)
+		}
+		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(clusterspec.NoTokenRotation) })
+		if got := e.advance(100 * time.Hour).GetWorkerToken(); !bytes.Equal(got, c.GetWorkerToken()) {
+			t.Error("the tokens were rotated although the rotation is off")
 		}
 	})
 }

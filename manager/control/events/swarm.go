@@ -161,7 +161,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "expiredrenewal", enumText(old.GetExpiredRenewal().String(), "EXPIRED_RENEWAL_"), enumText(now.GetExpiredRenewal().String(), "EXPIRED_RENEWAL_"))
 	length("deadmanagerremoval", old.GetDeadManagerRemoval(), now.GetDeadManagerRemoval())
 	addChange(out, "witness", witnessMode(old), witnessMode(now))
-	length("tokenrotation", old.GetTokenRotation(), now.GetTokenRotation())
+	addChange(out, "tokenrotation", tokenRotation(old), tokenRotation(now))
 	length("rootrotation", old.GetRootRotation(), now.GetRootRotation())
 	length("backupevery", old.GetBackup().GetEvery(), now.GetBackup().GetEvery())
 	addChange(out, "backuprepository", old.GetBackup().GetRepository(), now.GetBackup().GetRepository())
@@ -192,6 +192,17 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 
 func drainDeadline(spec *modelv1.ClusterSpec) string {
 	return clusterspec.FormatDrainDeadline(time.Duration(spec.GetDrainDeadline()))
+}
+
+func tokenRotation(spec *modelv1.ClusterSpec) string {
+	switch every := time.Duration(spec.GetTokenRotation()); {
+	case every == 0:
+		return "default"
+	case every >= clusterspec.NoTokenRotation:
+		return "off"
+	default:
+		return every.String()
+	}
 }
 
 func witnessMode(spec *modelv1.ClusterSpec) string {
