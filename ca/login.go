@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// MaxAncestors limits the former roots from which a login address still works. A further rotation drops the oldest.
+	// MaxAncestors limits the former roots from which a login address or a context still works. A further rotation drops the oldest.
 	MaxAncestors = 100
 	// loginDigits is the number of digits of a user's id that end the name of a login.
 	loginDigits = 8

@@ -156,9 +156,25 @@ type UserCredential struct {
 	tls tls.Certificate
 }
 
-// NewUserCredential returns a UserCredential after checking that one of the roots signed
-// chain and that key belongs to the leaf. It ignores the validity period.
+// NewUserCredential is LoadUserCredential for a new certificate. It also checks that one of the roots signed chain.
 func NewUserCredential(chain [][]byte, key crypto.Signer, roots *Bundle) (*UserCredential, error) {
+	c, err := LoadUserCredential(chain, key, roots)
+	if err != nil {
+		return nil, err
+	}
+	certs, err := parseChain(chain)
+	if err == nil {
+		_, err = roots.VerifyUser(certs, c.Identity.NotBefore)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("credential: %w", err)
+	}
+	return c, nil
+}
+
+// LoadUserCredential returns a UserCredential after checking that key belongs to the leaf. It ignores the validity period.
+// The roots can be later ones than the root that signed the leaf.
+func LoadUserCredential(chain [][]byte, key crypto.Signer, roots *Bundle) (*UserCredential, error) {
 	if key == nil || roots == nil || len(chain) == 0 {
 		return nil, errors.New("credential: key, certificate or roots are missing")
 	}
@@ -166,7 +182,7 @@ func NewUserCredential(chain [][]byte, key crypto.Signer, roots *Bundle) (*UserC
 	if err != nil {
 		return nil, err
 	}
-	who, err := roots.VerifyUser(certs, certs[0].NotBefore)
+	who, err := UserFromCert(certs[0])
 	if err != nil {
 		return nil, fmt.Errorf("credential: %w", err)
 	}
@@ -179,6 +195,13 @@ func NewUserCredential(chain [][]byte, key crypto.Signer, roots *Bundle) (*UserC
 	}
 	return &UserCredential{Identity: who, Chain: chain, Roots: roots,
 		tls: tls.Certificate{Certificate: slices.Clone(chain), PrivateKey: key, Leaf: certs[0]}}, nil
+}
+
+// WithRoots returns a copy of c that trusts other roots.
+func (c *UserCredential) WithRoots(roots *Bundle) *UserCredential {
+	next := *c
+	next.Roots = roots
+	return &next
 }
 
 // SignedBy reports whether the certificate is signed by the root with the given digest.

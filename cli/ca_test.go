@@ -13,6 +13,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -90,12 +91,46 @@ func TestRotateFollowsProgress(t *testing.T) {
 	})
 }
 
+func TestARoutineRotationRenewsOnlyAContextThatWasNotJustImported(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		c := s.Client("alice", modelv1.UserRole_USER_ROLE_ADMIN)
+		file := filepath.Join(t.TempDir(), "alice.ctx")
+		check(s.T, c.Run("context export far "+file), 0, "")
+		check(s.T, c.Run("context create runner --from "+file), 0, "runner")
+		for _, want := range []uint64{1, 2} {
+			check(s.T, c.Run("--context runner swarm rotate"), 0, `"exit_code":0`)
+			for u := range s.Snapshot().Users() {
+				if got := u.GetCurrent().GetGeneration(); got != want {
+					t.Errorf("the certificate has generation %d, want %d", got, want)
+				}
+			}
+			time.Sleep(ca.UserLifetime / 3)
+		}
+	})
+}
+
+func TestAJobWaitsForANodeThatIsOffAndChangesNothingIfAPartIsImpossible(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		token := s.Ctl("swarm join-token -q worker")
+		s.Want("swarm rotate --unlock-key-file "+filepath.Join(t.TempDir(), "key")+" tokens unlock-key", 1, "autolock")
+		if s.Ctl("swarm join-token -q worker") != token {
+			t.Error("a refused job has rotated the tokens")
+		}
+		powerOffFor(s, 4, 5*time.Minute)
+		s.Want("swarm rotate --deadline 1m", 5, "still waits", "dev04")
+		time.Sleep(10 * time.Minute)
+		shows(s, "swarm ca --format json", `"state":"done"`)
+	})
+}
+
 // The managers refuse the former certificate of the last user as soon as they have renewed it.
 func TestRotateEndsWithTheRenewedCertificate(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
 		root, c := storedRoots(s), s.Client("alice", modelv1.UserRole_USER_ROLE_ADMIN)
-		wantNewRoot(s, root, c.Run("--context far swarm ca --rotate"), "  user alice: ")
+		wantNewRoot(s, root, c.Run("--context far swarm ca --rotate --on-straggler quarantine"), "  user alice: ")
 		check(s.T, c.Run("--context far node ls"), 0, "dev04")
 	})
 }

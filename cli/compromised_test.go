@@ -22,7 +22,7 @@ func TestCompromisedWithoutForcePrintsEffects(t *testing.T) {
 		s.Want("node rm --compromised dev02", 1, "ctl: nothing was changed. dev02 would be removed from the swarm; the default join tokens would be revoked, without new ones until the root is replaced; "+
 			"the data key, the unlock key and the root would be replaced; nodes and users that do not renew their certificates within 10m0s after that would lose access",
 			"ctl: hint: to confirm, run: ctl node rm --compromised --force dev02\n")
-		s.Want("node demote --compromised --deadline 1h --on-straggler wait dev02", 1, "dev02 would be made a worker", "with a deadline of 1h0m0s", "ctl node demote --compromised --force dev02")
+		s.Want("node demote --compromised --deadline 1h --on-straggler wait dev02", 1, "dev02 would be made a worker", "with a deadline of 1h0m0s", "ctl node demote --compromised --force --deadline 1h0m0s --on-straggler wait dev02")
 		if c := s.Snapshot().Cluster(); c.GetCondemnation() != nil || c.GetCondemned() != nil {
 			s.Error("the command has begun the recovery without --force")
 		}

@@ -117,5 +117,5 @@ func TestAManagerWithAnUnknownRootIsARefusalThatNamesANewContext(t *testing.T) {
 	t.Parallel()
 	c := clitest.InRealTime(t, clitest.Config{CA: true}).Client("alice", asViewer)
 	c.Swarm = clitest.InRealTime(t, clitest.Config{CA: true}).Client("alice", asViewer).Swarm // restored with another root
-	check(t, c.Run("--context far node ls"), 1, "", "another root CA", "ctl user renew ")
+	check(t, c.Run("--context far node ls"), 1, "", "locked out by a root rotation or a restore", "ctl user renew ")
 }

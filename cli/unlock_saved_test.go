@@ -38,3 +38,22 @@ func TestACommandThatCreatesAnUnlockKeyWaitsUntilTheManagersHaveSavedIt(t *testi
 		}
 	}
 }
+
+func TestTheCheckFailsIfAnUnlockCommandPrintsAnOutdatedKey(t *testing.T) {
+	clitest.InSwarm(t, clitest.Config{Managers: 3}, func(s *clitest.Swarm) {
+		s.Ctl("swarm update --autolock")
+		s.Describe(2, func(d *modelv1.NodeDescription) {
+			d.UnlockKeySave = &modelv1.UnlockKeySave{Fault: "it prints another key"}
+		})
+		s.Ctl("swarm unlock-key --rotate") // the operator stores the key afterwards
+		editCluster(s, func(c *modelv1.Cluster) {
+			c.KeyHolders = nil
+			for m := range s.Snapshot().Members() {
+				c.KeyHolders = append(c.KeyHolders, &modelv1.KeyHolder{Node: m.GetNode(), Locked: c.GetUnlockNumber()})
+			}
+		})
+		s.Want("swarm unlock-key --check", 4, "dev02: it prints another key", "where their unlock command reads it")
+		s.Describe(2, func(d *modelv1.NodeDescription) { d.UnlockKeySave = nil })
+		s.Want("swarm unlock-key --check", 0)
+	})
+}

@@ -41,7 +41,7 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 		users = append(users[:maxNamedUsers], fmt.Sprintf("and %d more", len(users)-maxNamedUsers))
 	}
 	if len(users) > 0 {
-		warnings = append(warnings, fmt.Sprintf(`these users have access, even if they were removed after the backup: %s; remove such users again with "ctl user rm"`, strings.Join(users, ", ")))
+		warnings = append(warnings, fmt.Sprintf(`these users have access, even if they were removed after the backup: %s; remove such users again with "ctl user rm", and replace each context that you had revoked with "ctl user renew USER -o FILE"`, strings.Join(users, ", ")))
 	}
 	for range snap.Issuers() {
 		warnings = append(warnings, `the rules for logins are those of the backup, even if they were removed after it: check them with "ctl issuer ls" and "ctl issuer inspect"`)

@@ -208,11 +208,18 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 		return nil, iostreams.WithHint(iostreams.UsageError("host %s: a remote manager requires a user certificate, and no context is selected", h),
 			`create one from the file that "ctl user create" wrote: ctl context create NAME --from FILE; or select one with --context`)
 	}
-	a := newAttempt(ctx, h, who)
+	a := newAttempt(ctx, h, who.Credential)
 	var header metadata.MD
 	cc, resp, err := a.connect(ctx, c.remote.Dial, grpc.Header(&header))
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		var later *ca.UserCredential
+		if later, err = c.followRoots(ctx, a, err); err == nil {
+			a = newAttempt(ctx, h, later)
+			cc, resp, err = a.connect(ctx, c.remote.Dial, grpc.Header(&header))
+		}
+	}
 	if errdefs.IsUnauthorized(err) || errors.Is(err, errRejected) {
-		if err := c.finishRenewal(ctx, h, err); err != nil {
+		if err := c.finishRenewal(ctx, a, err); err != nil {
 			return nil, err
 		}
 		return c.connectTCP(ctx, at) // with a later certificate each time
@@ -222,7 +229,7 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 	}
 	f, _ := rpc.FreshnessOf(header)
 	c.updateContext(resp, h.Address, f.InContact)
-	if f.InContact && c.followRotation(ctx, h, resp.GetRoots()) {
+	if f.InContact && c.followRotation(ctx, a, resp) {
 		_ = cc.Close()               // no call is pending on it
 		return c.connectTCP(ctx, at) // only once, see followRotation
 	}
@@ -261,7 +268,7 @@ func (c *Conn) find(address string) int {
 // to understand for users.
 type attempt struct {
 	host Host
-	who  *contextstore.Context
+	who  *ca.UserCredential
 	// abandoned is cancelled by abandon.
 	abandoned context.Context //nolint:containedctx // it ends the dials and sockets of gRPC, which outlive each call
 	cancel    context.CancelFunc
@@ -272,7 +279,7 @@ type attempt struct {
 	next int        // index of the host that has answered in place of an abandoned one
 }
 
-func newAttempt(ctx context.Context, h Host, who *contextstore.Context) *attempt {
+func newAttempt(ctx context.Context, h Host, who *ca.UserCredential) *attempt {
 	a := &attempt{host: h, who: who}
 	a.abandoned, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	return a
@@ -321,7 +328,7 @@ func (a *attempt) setError(err error) error {
 }
 
 func (a *attempt) tls() *tls.Config {
-	conf := rpc.UserTLS(a.who.Credential, a.host.Peer)
+	conf := rpc.UserTLS(a.who, a.host.Peer)
 	judge := conf.VerifyConnection
 	conf.VerifyConnection = func(state tls.ConnectionState) error { return a.setError(judge(state)) }
 	return conf
@@ -385,7 +392,7 @@ var errRejected = errors.New("certificate rejected")
 // explainRejection explains a rejected user certificate. The manager ends such a handshake without
 // a reason.
 func (a *attempt) explainRejection() error {
-	who := a.who.Credential.Identity
+	who := a.who.Identity
 	if time.Now().After(who.NotAfter) {
 		if who.IsLogin() {
 			return rpc.RefuseEndedLogin(who)
@@ -421,7 +428,7 @@ func (c *Conn) allFailedError(errs []error) error {
 			return rpc.RefuseEndedLogin(who)
 		}
 		name := c.remote.UserContext.Name()
-		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the swarm has another root CA: %s", strings.Join(why, "; ")),
+		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the user was removed, has a newer certificate, or was locked out by a root rotation or a restore: %s", strings.Join(why, "; ")),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", name))
 	}
 	hint := "select another manager with --host tcp://ADDRESS:2377, or run ctl on the host of a manager"

@@ -46,8 +46,9 @@ func TestConnectionErrors(t *testing.T) {
 		{"connection lost", nil, broke, later, "connection lost", ""},
 		{"permission denied", nil, rpc.Errorf(errdefs.ErrPermissionDenied, "user alice was removed"), later, "user alice was removed", ""},
 	} {
-		a := &attempt{host: Host{Address: "m1:2377"}, who: testContext(tt.notAfter), err: tt.cause}
-		c := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: a.who})
+		who := testContext(tt.notAfter)
+		a := &attempt{host: Host{Address: "m1:2377"}, who: who.Credential, err: tt.cause}
+		c := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: who})
 		err := a.explain(tt.err)
 		if !callerRejected(err) {
 			err = c.allFailedError([]error{err})
@@ -109,9 +110,10 @@ func TestRemoteManagerNeedsContext(t *testing.T) {
 
 func TestALoginThatMeetsOtherManagersIsToldToLogInAgain(t *testing.T) {
 	t.Parallel()
-	a := &attempt{host: Host{Address: "m1:2377"}, who: testContext(time.Now().Add(time.Hour)), err: errors.New("node x answers, want y")}
-	a.who.Login = &contextstore.Login{}
-	err := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: a.who}).allFailedError([]error{a.explain(errdefs.ErrUnavailable)})
+	who := testContext(time.Now().Add(time.Hour))
+	a := &attempt{host: Host{Address: "m1:2377"}, who: who.Credential, err: errors.New("node x answers, want y")}
+	who.Login = &contextstore.Login{}
+	err := (&Conn{hosts: []Host{a.host}, streams: &iostreams.Streams{}}).WithRemote(Remote{UserContext: who}).allFailedError([]error{a.explain(errdefs.ErrUnavailable)})
 	if e, ok := errors.AsType[*iostreams.Error](err); !ok || e.Code != iostreams.ExitUnreachable || !strings.Contains(e.Hint, "ctl login") {
 		t.Errorf("got %#v, want the hint to log in", err)
 	}

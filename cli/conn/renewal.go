@@ -25,11 +25,11 @@ const finishTimeout = 10 * time.Second
 // LeaveRenewalToCaller keeps c from renewing a certificate during a root rotation, and from asking the user to do so.
 func (c *Conn) LeaveRenewalToCaller() { c.sawRotation = true }
 
-// followRotation acts once if the roots from the manager h show that the context's certificate is of the previous root. It renews
+// followRotation acts once if the answer of a manager shows that a rotation waits for the context's certificate. It renews
 // that of a login, and reports whether it has. Other contexts get a warning, because a renewal makes their copies invalid.
-func (c *Conn) followRotation(ctx context.Context, h Host, roots [][]byte) (renewed bool) {
-	who := c.remote.UserContext
-	if c.sawRotation || len(roots) < 2 || who.Credential.SignedBy(ca.RootDigest(roots[0])) {
+func (c *Conn) followRotation(ctx context.Context, a *attempt, answer *controlv1.ListManagersResponse) (renewed bool) {
+	who, roots := c.remote.UserContext, answer.GetRoots()
+	if c.sawRotation || answer.GetRotationKeepsCaller() || len(roots) < 2 || who.Credential.SignedBy(ca.RootDigest(roots[0])) {
 		return false
 	}
 	c.sawRotation = true
@@ -42,7 +42,7 @@ func (c *Conn) followRotation(ctx context.Context, h Host, roots [][]byte) (rene
 	}
 	key, err := contextstore.Open(c.streams.Getenv).PendingKey(c.remote.Name)
 	if err == nil {
-		err = c.storeIssued(ctx, h, key)
+		err = c.storeIssued(ctx, a, key)
 	}
 	if err != nil && !c.adoptStoredCertificate() {
 		c.streams.Warn("the swarm's root is being rotated, and this login ends with the previous one, because its renewal has failed: " + err.Error())
@@ -91,9 +91,9 @@ func PrepareRenewal(ctx context.Context, c *Conn) error {
 	})
 }
 
-// finishRenewal handles the refusal of the context's certificate by the manager h. Another command or an interrupted renewal may have
+// finishRenewal handles the refusal of the context's certificate in an attempt. Another command or an interrupted renewal may have
 // replaced that certificate: then finishRenewal uses the new one from now on, and returns nil. Otherwise it returns refusal.
-func (c *Conn) finishRenewal(ctx context.Context, h Host, refusal error) error {
+func (c *Conn) finishRenewal(ctx context.Context, a *attempt, refusal error) error {
 	if c.remote.Name == "" {
 		return refusal
 	}
@@ -106,10 +106,10 @@ func (c *Conn) finishRenewal(ctx context.Context, h Host, refusal error) error {
 	case err != nil:
 		return err
 	}
-	err = c.storeIssued(ctx, h, key)
+	err = c.storeIssued(ctx, a, key)
 	switch {
 	case errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errors.Is(err, context.DeadlineExceeded):
-		return &unreachableError{path: h.String(), why: "finish the renewal of the certificate: " + err.Error(), err: err}
+		return &unreachableError{path: a.host.String(), why: "finish the renewal of the certificate: " + err.Error(), err: err}
 	case errors.Is(err, errNotIssued):
 		return refusal
 	case err == nil:
@@ -121,12 +121,12 @@ func (c *Conn) finishRenewal(ctx context.Context, h Host, refusal error) error {
 var errNotIssued = errors.New("no certificate")
 
 // storeIssued requests the certificate for the pending key, stores it, and uses it from now on.
-func (c *Conn) storeIssued(ctx context.Context, h Host, key *ecdsa.PrivateKey) error {
+func (c *Conn) storeIssued(ctx context.Context, a *attempt, key *ecdsa.PrivateKey) error {
 	csr, err := ca.NewCSR(key)
 	if err != nil {
 		return err
 	}
-	issued, err := c.requestIssued(ctx, h, csr)
+	issued, err := c.requestIssued(ctx, a, csr)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotIssued, err)
 	}
@@ -143,10 +143,10 @@ func (c *Conn) storeIssued(ctx context.Context, h Host, key *ecdsa.PrivateKey) e
 
 // requestIssued returns the certificate for the key of csr. It first repeats the renewal, which also works if the root that
 // signed the new certificate was dropped. If the managers do not accept the previous certificate for that, it calls without one.
-func (c *Conn) requestIssued(ctx context.Context, h Host, csr []byte) (*controlv1.IssuedUser, error) {
+func (c *Conn) requestIssued(ctx context.Context, a *attempt, csr []byte) (*controlv1.IssuedUser, error) {
 	ctx, stop := context.WithTimeout(ctx, finishTimeout)
 	defer stop()
-	who := c.remote.UserContext.Credential
+	who, h := a.who, a.host
 	conf := rpc.UserTLS(who, h.Peer)
 	renewed, err := callOnce(ctx, c, h, conf, controlv1.ControlClient.RenewUser, &controlv1.RenewUserRequest{RequestId: RequestID(), Csr: csr})
 	if err == nil {

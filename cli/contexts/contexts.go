@@ -80,6 +80,7 @@ func create(s *iostreams.Streams, name string) *cli.Command {
 			if err != nil {
 				return iostreams.WithHint(fmt.Errorf("%s: %w", from, err), `an admin of the swarm creates the file: ctl user create USER -o FILE`)
 			}
+			who.ImportedAt = time.Now()
 			if err := contextstore.Open(s.Getenv).Add(called, who); err != nil {
 				return explainError(called, err)
 			}
@@ -102,6 +103,7 @@ func export(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return explainError(name, err)
 			}
+			who.ImportedAt = time.Time{}
 			data, err := who.Marshal()
 			if err != nil {
 				return err

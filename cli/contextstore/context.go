@@ -47,6 +47,8 @@ type Context struct {
 	Last string
 	// Login is nil unless "ctl login" has created the context.
 	Login *Login
+	// ImportedAt is when this copy of the certificate was imported from a file. It is zero after a renewal.
+	ImportedAt time.Time
 
 	key *ecdsa.PrivateKey
 }
@@ -81,6 +83,13 @@ func New(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*C
 
 // Name returns the user's name.
 func (c *Context) Name() string { return c.Credential.Identity.Name }
+
+// IsJustImported reports whether the context came from a file in the last day. A pipeline imports its file for each job, and loses
+// its access if a command renews the certificate. For a short certificate the time is shorter, so that a timer still renews it in time.
+func (c *Context) IsJustImported() bool {
+	who := c.Credential.Identity
+	return time.Since(c.ImportedAt) < min(24*time.Hour, who.NotAfter.Sub(who.NotBefore)/4)
+}
 
 // HighestRole returns the role, or the highest role in a team if that is higher.
 func (c *Context) HighestRole() modelv1.UserRole {
@@ -123,18 +132,13 @@ func (c *Context) WithManagers(resp *controlv1.ListManagersResponse, address str
 	return &next, changed || next.Last != c.Last
 }
 
-// withRoots returns c's credential with other roots. It returns nil if the roots are
-// invalid or did not sign the certificate.
+// withRoots returns c's credential with other roots. It returns nil if the roots are invalid.
 func (c *Context) withRoots(ders [][]byte) *ca.UserCredential {
 	roots, err := ca.ParseBundle(ders)
 	if err != nil {
 		return nil
 	}
-	cred, err := ca.NewUserCredential(c.Credential.Chain, c.key, roots)
-	if err != nil {
-		return nil
-	}
-	return cred
+	return c.Credential.WithRoots(roots)
 }
 
 // newer reports whether list may replace have. It must have a later index of the same

@@ -1,6 +1,7 @@
 package contextstore
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"errors"
 	"io/fs"
@@ -148,7 +149,7 @@ func TestParseErrorsDoNotContainKey(t *testing.T) {
 		"a token":             "SWMTKN-1-x-y",
 		"a later format":      strings.Replace(string(data), `"format": 1`, `"format": 2`, 1),
 		"another's key":       strings.Replace(string(data), field(data, "key"), field(other, "key"), 1),
-		"another's roots":     strings.Replace(string(data), field(data, "roots"), field(other, "roots"), 1),
+		"no roots":            strings.Replace(string(data), field(data, "roots"), "", 1),
 		"no key":              strings.Replace(string(data), field(data, "key"), "", 1),
 		"a key for a cert":    strings.Replace(string(data), field(data, "certificate"), field(data, "key"), 1),
 		"half of it":          string(data[:len(data)/2]),
@@ -207,12 +208,16 @@ func TestOnlyNewerManagersAreAccepted(t *testing.T) {
 	if _, changed := base.WithManagers(both, "", false, startTime); changed {
 		t.Error("the next root was accepted from a manager without contact to the quorum")
 	}
-	// Roots that did not sign the certificate are not accepted.
-	stranger := newSwarm(t)
+	// After a rotation, the context keeps its certificate, and trusts only the new root.
 	resp := response(list(7, 1, "b:1"))
-	resp.Roots = stranger.is.Roots().DER()
-	if next, _ := base.WithManagers(resp, "", true, startTime); next.Credential != base.Credential {
-		t.Error("the roots of another swarm were accepted")
+	resp.Roots = [][]byte{next}
+	rotated, _ := base.WithManagers(resp, "", true, startTime)
+	data, err := rotated.Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Parse(data); err != nil || got.Credential.Identity != base.Credential.Identity || !slices.EqualFunc(got.Credential.Roots.DER(), resp.GetRoots(), bytes.Equal) {
+		t.Errorf("the stored context after a rotation: %v, want the same certificate and only the new root", err)
 	}
 }
 

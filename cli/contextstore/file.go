@@ -36,6 +36,7 @@ type file struct {
 	Managers    managerList `json:"managers"`
 	Last        string      `json:"last,omitempty"`
 	Login       *Login      `json:"login,omitempty"`
+	ImportedAt  time.Time   `json:"imported_at,omitzero"`
 }
 
 type grant struct {
@@ -67,7 +68,7 @@ func (c *Context) Marshal() ([]byte, error) {
 		Format: format, Cluster: who.Cluster, User: who.Name, Role: c.Role.String(), Expires: who.NotAfter.UTC(),
 		Roots: encodeCerts(c.Credential.Roots.DER()), Certificate: encodeCerts(c.Credential.Chain), Key: string(key),
 		Managers: managerList{Index: c.Managers.GetIndex(), History: hex.EncodeToString(c.Managers.GetHistory()), ListedAt: c.ListedAt.UTC()},
-		Last:     c.Last, Login: c.Login,
+		Last:     c.Last, Login: c.Login, ImportedAt: c.ImportedAt.UTC(),
 	}
 	for _, g := range c.Grants {
 		f.Teams = append(f.Teams, grant{g.GetTeam(), g.GetRole().String()})
@@ -112,7 +113,7 @@ func Parse(data []byte) (*Context, error) {
 		return nil, fmt.Errorf("context: managers: %w", err)
 	}
 	return &Context{Credential: cred, Role: modelv1.UserRole(modelv1.UserRole_value[f.Role]), Grants: f.grants(),
-		Managers: list, ListedAt: f.Managers.ListedAt, Last: f.Last, Login: f.Login, key: key}, nil
+		Managers: list, ListedAt: f.Managers.ListedAt, Last: f.Last, Login: f.Login, ImportedAt: f.ImportedAt, key: key}, nil
 }
 
 func (f *file) grants() (all []*modelv1.Grant) {
@@ -139,7 +140,7 @@ func (f *file) credential() (*ca.UserCredential, *ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	cred, err := ca.NewUserCredential(chain, key, roots)
+	cred, err := ca.LoadUserCredential(chain, key, roots)
 	return cred, key, err
 }
 

@@ -163,6 +163,9 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 	if err := cc.confirmPrefixes(ctx, api); err != nil {
 		return nil, nil, err
 	}
+	if root := cluster.GetCluster().GetRoot(); keepsRoot(root) {
+		leaveEarlierRoot(ctx, api, root, limit/3)
+	}
 	for _, ref := range cc.refs {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CondemnNode, &controlv1.CondemnNodeRequest{
 			RequestId: conn.RequestID(), Ref: ref, Remove: cc.ask.GetRemove(), Deadline: cc.ask.GetDeadline(), OnStraggler: cc.ask.GetOnStraggler(),
@@ -215,7 +218,18 @@ func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn
 	if who, _ := api.Context(); who != nil && who.Login != nil {
 		effects += "; all logins would end, also yours, and only root on a manager or an admin with a context file could see their new address"
 	}
-	return iostreams.WithHint(errors.New(effects), "to confirm, run: "+cc.command+" --force "+strings.Join(cc.refs, " "))
+	return iostreams.WithHint(errors.New(effects), "to confirm, run: "+cc.command+" --force "+cc.policyFlags()+strings.Join(cc.refs, " "))
+}
+
+// policyFlags returns the flags for the deadline and the policy that the command has, each followed by a space.
+func (cc *compromisedCommand) policyFlags() (flags string) {
+	if d := time.Duration(cc.ask.GetDeadline()); d != 0 {
+		flags = "--deadline " + d.String() + " "
+	}
+	if cc.ask.GetOnStraggler() == modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
+		flags += "--on-straggler wait "
+	}
+	return flags
 }
 
 // listed reports whether ref names a node that is already declared compromised.
@@ -243,13 +257,13 @@ func (cc *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*
 	if n := c.GetActiveTokens(); n > 0 {
 		tokens += " and " + formatter.Count(uint64(n), "other token")
 	}
-	if keepsRoot(c.GetCluster().GetRoot()) {
+	if root := c.GetCluster().GetRoot(); keepsRoot(root) && (root.GetRotation() == nil || len(root.GetRotation().GetFrom().GetExternal()) > 0) {
 		keys = "the data key"
 		if c.GetCluster().GetSpec().GetAutolock() {
 			keys += " and the unlock key"
 		}
 		return fmt.Sprintf("nothing was changed. %s would be %s; %s would be revoked; %s would be replaced; "+
-			"the root and the authentication key of the external CA would not be replaced, and a manager can get any certificate until you change that key",
+			"users with a certificate of an earlier root would lose access at once, except you; the root and the authentication key of the external CA would not be replaced, and a manager can get any certificate until you change that key",
 			strings.Join(cc.refs, ", "), what, tokens, keys)
 	}
 	fmt.Fprintf(b, "nothing was changed. %s would be %s; %s would be revoked, without new ones until the root is replaced; %s; ",

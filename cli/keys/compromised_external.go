@@ -1,12 +1,17 @@
 package keys
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/user"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -23,6 +28,23 @@ type exposedCA struct {
 func keepsRoot(r *modelv1.RootCA) bool {
 	x := r.GetRotation()
 	return len(r.GetExternal()) > 0 && (x == nil || len(x.GetTo().GetExternal()) > 0 || x.GetPhase() == modelv1.RootPhase_ROOT_PHASE_BACK)
+}
+
+// leaveEarlierRoot renews the current context if it has the certificate of an earlier root, which a recovery without a rotation ends
+// at once. A failure must not delay the recovery by more than limit.
+func leaveEarlierRoot(ctx context.Context, api *conn.Conn, root *modelv1.RootCA, limit time.Duration) {
+	who, name := api.Context()
+	if name == "" || who.Login != nil {
+		return
+	}
+	ctx, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	next, err := user.EnsureSignedBy(ctx, api, name, ca.RootDigest(root.GetCertificates()[0]))
+	if err != nil {
+		api.Streams().Warn("your context ends with the recovery, because its renewal has failed: " + err.Error())
+		return
+	}
+	api.SwitchContext(next)
 }
 
 // line describes the recovery. Below feature level 7 the managers record nothing about external CAs, so all those that the swarm had when

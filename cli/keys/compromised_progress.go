@@ -154,6 +154,9 @@ func (r *recovery) detached(v *controlv1.RootView) error {
 	if err := r.api.Streams().Println("The keys and tokens that %s knew are being replaced in the background; show the progress with: %s", newCompromisedLine(v).nodeNames(), r.order.followCommand()); err != nil {
 		return err
 	}
+	if who, _ := r.api.Context(); who != nil && who.Login == nil && !keepsRoot(r.cluster.GetRoot()) {
+		r.api.Streams().Warn("your own context can end at the deadline too; the command that shows the progress renews it")
+	}
 	r.api.Streams().Info("with autolock, the unlock key is replaced too: \"ctl swarm unlock-key\" shows the new one as soon as the root is being replaced")
 	if keepsRoot(r.cluster.GetRoot()) {
 		r.api.Streams().Info("the root and the authentication key of the external CA are not replaced: afterwards, set a new key with \"ctl swarm update --external-ca\"")

@@ -129,8 +129,7 @@ func (p *progressView) finish(end error) error {
 }
 
 // watchRoot follows x until it ends or its deadline passes, and changes to another
-// manager when one fails. It also renews the certificate of the user who watches, because
-// the rotation would otherwise wait for that user.
+// manager when one fails. It also renews the certificate of the user who watches, see selfRenewal.
 func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *progressView) error {
 	outer := ctx
 	ctx, stop := context.WithCancelCause(ctx)
@@ -139,7 +138,7 @@ func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *prog
 	defer silence.Stop()
 	var late *time.Timer
 	var broke error
-	var self selfRenewal
+	self := selfRenewal{optional: isJustImported(api)}
 	for {
 		stream, err := conn.Watch(ctx, api, controlv1.ControlClient.WatchRoot, &controlv1.WatchRootRequest{}, broke)
 		if err != nil && (broke == nil || errors.Is(err, broke)) && context.Cause(ctx) == nil {
@@ -184,8 +183,18 @@ func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *prog
 	}
 }
 
-// selfRenewal records whether renewing the user's own certificate has failed or succeeded.
-type selfRenewal struct{ failed, renewed bool }
+// A selfRenewal gives the user who watches a rotation a certificate of the next root.
+type selfRenewal struct {
+	// optional is true if the context is renewed only for a rotation that would end it.
+	optional        bool
+	failed, renewed bool
+}
+
+// isJustImported reports whether a renewal of the current context would probably end the file of a pipeline.
+func isJustImported(api *conn.Conn) bool {
+	who, _ := api.Context()
+	return who != nil && who.IsJustImported()
+}
 
 // renewalPatience is the time in which the leader ends a rotation that has waited only for the user who watches.
 const renewalPatience = 10 * time.Second
@@ -198,11 +207,14 @@ func (s *selfRenewal) patience(api *conn.Conn, v *controlv1.RootView) time.Durat
 	return 0
 }
 
-// isDue reports whether the next root signs, and has not signed the certificate of the current context.
+// isDue reports whether the current context should get a certificate of the root that signs.
 func (s *selfRenewal) isDue(api *conn.Conn, v *controlv1.RootView) bool {
 	who, name := api.Context()
 	r := v.GetRotation()
-	return !s.failed && name != "" && r != nil && r.GetPhase() != modelv1.RootPhase_ROOT_PHASE_TRUST && !who.Credential.SignedBy(ca.RootDigest(r.GetTarget()))
+	if s.failed || name == "" || r == nil || s.optional && r.GetKeepsUsers() {
+		return false
+	}
+	return r.GetPhase() != modelv1.RootPhase_ROOT_PHASE_TRUST && !who.Credential.SignedBy(ca.RootDigest(r.GetTarget()))
 }
 
 // follow renews the certificate of the current context once the next root signs, and then

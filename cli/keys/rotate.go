@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/user"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -48,9 +50,11 @@ type jobLine struct {
 // Run rotates the keys, renews the certificate of the context and prints the result. It stops at the first failure.
 func (j *Job) Run(ctx context.Context) error {
 	j.API.LeaveRenewalToCaller() // an earlier renewal could end the rotation in progress, and this run would start another
+	before, _ := j.API.Context()
+	renews := !isJustImported(j.API) // a rotation can take longer than the import counts as new
 	err := j.rotate(ctx)
-	if code := iostreams.Code(err); j.root != nil && ctx.Err() == nil && code != iostreams.ExitUnreachable {
-		err = cmp.Or(err, j.renewCertificate(ctx))
+	if renews && j.root != nil && ctx.Err() == nil && iostreams.Code(err) != iostreams.ExitUnreachable {
+		err = cmp.Or(err, j.renewCertificate(ctx, before))
 	}
 	line := jobLine{Rotated: append([]string{}, j.rotated...), ExitCode: iostreams.Code(err)}
 	if j.followed {
@@ -73,6 +77,9 @@ func (j *Job) rotate(ctx context.Context) error {
 	if err := j.readRoot(ctx); err != nil {
 		return err
 	}
+	if err := j.check(ctx); err != nil {
+		return err
+	}
 	atStart := j.root
 	if j.Tokens {
 		if err := j.rotateTokens(ctx); err != nil {
@@ -88,6 +95,38 @@ func (j *Job) rotate(ctx context.Context) error {
 		return nil
 	}
 	return j.rotateRoot(ctx, atStart)
+}
+
+// check refuses a run with a part that cannot succeed, so that the other parts change nothing.
+func (j *Job) check(ctx context.Context) error {
+	if j.Root != nil && j.root.GetRotation() == nil {
+		if err := j.checkNewRotation(); err != nil {
+			return err
+		}
+	}
+	if j.UnlockKeys == nil {
+		return nil
+	}
+	if err := j.UnlockKeys.Check(); err != nil {
+		return err
+	}
+	_, err := j.readUnlockKey(ctx) // fails without autolock
+	return err
+}
+
+func (j *Job) checkNewRotation() error {
+	if j.root.GetExternal() {
+		return iostreams.WithHint(errors.New("nothing was rotated: the root belongs to an external CA, and only the holder of its key can sign the next root"),
+			"name each other key that the command should rotate, and omit root, as in: ctl swarm rotate tokens")
+	}
+	least := clusterspec.MinRootDeadline
+	if who, _ := j.API.Context(); who != nil && who.Role != modelv1.UserRole_USER_ROLE_ADMIN {
+		least = clusterspec.MinRotatorDeadline
+	}
+	if d := time.Duration(j.Root.GetDeadline()); d != 0 && d < least || d > clusterspec.MaxRootDeadline {
+		return fmt.Errorf("nothing was rotated: --deadline %v: your role may set %v to %v", d, least, clusterspec.MaxRootDeadline)
+	}
+	return nil
 }
 
 // call makes one call within the time limit. Each call of a job can be repeated by the next run, so its exit code is 3
@@ -172,16 +211,22 @@ func (j *Job) rotateRoot(ctx context.Context, atStart *controlv1.RootView) error
 	return err
 }
 
-// renewCertificate extends the access of a stored context. The end of a login does not move.
-func (j *Job) renewCertificate(ctx context.Context) error {
+// renewCertificate extends the access of a stored context. The end of a login does not move. before is the context at the start of the run.
+func (j *Job) renewCertificate(ctx context.Context, before *contextstore.Context) error {
 	who, name := j.API.Context()
 	if name == "" || who.Login != nil {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, j.Limit)
 	defer stop()
-	if _, err := user.Renew(ctx, j.API, name); err != nil && !rpc.IsEarlyRenewal(err) {
+	next, err := user.Renew(ctx, j.API, name)
+	if err != nil && !rpc.IsEarlyRenewal(err) {
 		return fmt.Errorf("renew the certificate of context %s: %w", name, err)
+	}
+	was, now := before.Credential.Identity, cmp.Or(next, who).Credential.Identity
+	if now.NotAfter.Sub(now.NotBefore) < was.NotAfter.Sub(was.NotBefore)*3/4 { // nobody reads the warnings of a job
+		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: "renew it with a timer of its own: ctl user renew --if-due",
+			Err: fmt.Errorf("the new certificate of context %s is shorter than the previous one, and expires at %s", name, now.NotAfter.UTC().Format(time.RFC3339))}
 	}
 	return nil
 }

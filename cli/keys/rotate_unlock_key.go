@@ -26,9 +26,6 @@ const reservePause = time.Second
 // rotateUnlockKey replaces the unlock key under a reservation, so that no other run writes to the store meanwhile. After
 // an interruption, the reservation ends by itself.
 func (j *Job) rotateUnlockKey(ctx context.Context) error {
-	if err := j.UnlockKeys.Check(); err != nil {
-		return err
-	}
 	j.id = id.New()
 	for try := 1; ; try++ {
 		err := j.reserve(ctx, controlv1.ReservationAction_RESERVATION_ACTION_TAKE)

@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -24,6 +25,16 @@ func AwaitSaved(ctx context.Context, api *conn.Conn) error {
 	})
 }
 
+// CheckSaved is AwaitSaved, and also fails if the unlock command of a manager without a save command prints a different key.
+func CheckSaved(ctx context.Context, api *conn.Conn) error {
+	var last *controlv1.GetUnlockKeyResponse
+	err := awaitSaved(ctx, api, func(ctx context.Context) (_ *controlv1.GetUnlockKeyResponse, err error) {
+		last, err = conn.Read(ctx, api, controlv1.ControlClient.GetUnlockKey, &controlv1.GetUnlockKeyRequest{})
+		return last, err
+	})
+	return cmp.Or(err, unsavedError(last.GetOutdated(), `store the output of "ctl swarm unlock-key --quiet" where their unlock command reads it`))
+}
+
 func awaitSaved(ctx context.Context, api *conn.Conn, read func(context.Context) (*controlv1.GetUnlockKeyResponse, error)) error {
 	hasNoResult := func(u *controlv1.UnsavedUnlockKey) bool { return u.GetFault() == "" }
 	for waitUntil := time.Now().Add(saveTime); ; {
@@ -32,7 +43,7 @@ func awaitSaved(ctx context.Context, api *conn.Conn, read func(context.Context) 
 			return err
 		}
 		if !slices.ContainsFunc(now.GetUnsaved(), hasNoResult) || time.Now().After(waitUntil) {
-			return unsavedError(now.GetUnsaved())
+			return unsavedError(now.GetUnsaved(), `a daemon with a save command keeps trying, and logs the cause; check again with "ctl swarm unlock-key --check"`)
 		}
 		api.Waiting("the managers to save the unlock key")
 		if err := api.Pause(ctx); err != nil {
@@ -42,7 +53,7 @@ func awaitSaved(ctx context.Context, api *conn.Conn, read func(context.Context) 
 }
 
 // unsavedError returns nil for an empty list.
-func unsavedError(unsaved []*controlv1.UnsavedUnlockKey) error {
+func unsavedError(unsaved []*controlv1.UnsavedUnlockKey, hint string) error {
 	if len(unsaved) == 0 {
 		return nil
 	}
@@ -57,6 +68,6 @@ func unsavedError(unsaved []*controlv1.UnsavedUnlockKey) error {
 	return &iostreams.Error{
 		Code: iostreams.ExitPartial,
 		Err:  errors.New("these managers have not saved the unlock key, and can stay locked after a restart: " + strings.Join(reasons, "; ")),
-		Hint: `a daemon with a save command keeps trying, and logs the cause; check again with "ctl swarm unlock-key --check"`,
+		Hint: hint,
 	}
 }

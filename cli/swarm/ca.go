@@ -26,7 +26,7 @@ func rootCA(s *iostreams.Streams) *cli.Command {
 			"A rotation distributes the next root to all nodes, signs with it, renews all certificates, and then removes the previous root. " +
 			"The command shows the progress until the rotation ends. If it is interrupted, or with --detach, the rotation continues. " +
 			"If a rotation is already in progress, --rotate follows it. " +
-			"The exit code is 0 when all nodes and users have renewed their certificates, 1 when the rotation was refused, aborted or replaced, " +
+			"The exit code is 0 when the rotation has locked nobody out, 1 when the rotation was refused, aborted or replaced, " +
 			"3 when no manager answered, 4 when the rotation ended without some nodes or users, and 5 when it still waits for some after the deadline.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "rotate", Usage: "rotate the root, or follow the rotation that is in progress"},
@@ -35,8 +35,8 @@ func rootCA(s *iostreams.Streams) *cli.Command {
 			&cli.StringFlag{Name: "ca-cert", Usage: "use the root certificate in `FILE`, in PEM, as the next root (default: generate one)"},
 			&cli.StringFlag{Name: "ca-key", Usage: "read the private key of --ca-cert from `FILE` (ECDSA, in PEM)"},
 			&cli.DurationFlag{Name: "cert-expiry", Usage: "let workers' certificates expire after `TIME`", DefaultText: "unchanged"},
-			&cli.DurationFlag{Name: "deadline", Usage: "give nodes and users `TIME` to renew their certificates", DefaultText: "24h"},
-			&cli.StringFlag{Name: "on-straggler", Usage: "wait or quarantine: what happens at the deadline to nodes and users that have not renewed; quarantine invalidates their certificates (default: wait)"},
+			&cli.DurationFlag{Name: "deadline", Usage: "give the nodes `TIME` to renew their certificates", DefaultText: "24h"},
+			&cli.StringFlag{Name: "on-straggler", Usage: "wait or quarantine: quarantine locks out the nodes that have not renewed at the deadline, and for a new rotation also the users (default: wait)"},
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the rotation ends"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print neither progress nor root certificate"},
 			&cli.StringFlag{Name: "format", Usage: "print each change as a line of `json`"},

@@ -19,15 +19,16 @@ func rotate(s *iostreams.Streams) *cli.Command {
 		Name:      "rotate",
 		Usage:     "rotate the default join tokens, the unlock key and the root CA, from a timer or a pipeline",
 		ArgsUsage: "[tokens] [unlock-key] [root]",
-		Description: "Without arguments, the command rotates the tokens and the root. It works in the order above, stops at the first failure, renews the certificate of its context, " +
+		Description: "Without arguments, the command rotates the tokens and the root. It refuses before the first change if the swarm cannot rotate one of the keys. " +
+			"It works in the order above, stops at the first failure, renews the certificate of its context unless that was just imported, " +
 			"and prints the result as one line of JSON. It follows a root rotation that is in progress without changing it, so it can be killed and repeated. " +
 			"The exit code is 0 when all is done, 1 when something was refused, 3 when no manager answered, " +
-			"4 when the root was rotated without some nodes or users or a manager lacks the current unlock key, and 5 when the root rotation continues after its deadline or after the login.",
+			"4 when a part needs an operator, such as a manager without the current unlock key, and 5 when the root rotation still waits for a node at its deadline.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "unlock-key-file", Usage: "keep the unlock key in `FILE`"},
 			&cli.StringFlag{Name: "unlock-key-command", Usage: "keep the unlock key with the shell command `LINE`, which must store all of its standard input"},
-			&cli.DurationFlag{Name: "deadline", Value: 24 * time.Hour, Usage: "give nodes and users `TIME` to renew their certificates", DefaultText: "24h"},
-			&cli.StringFlag{Name: "on-straggler", Value: "quarantine", Usage: "wait or quarantine: what happens at the deadline to nodes and users that have not renewed; quarantine invalidates their certificates"},
+			&cli.DurationFlag{Name: "deadline", Value: 24 * time.Hour, Usage: "give the nodes `TIME` to renew their certificates", DefaultText: "24h"},
+			&cli.StringFlag{Name: "on-straggler", Value: "wait", Usage: "wait or quarantine: with quarantine, users must renew too, and each node or user that has not renewed at the deadline is locked out"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
 		},
 		Action: func(c *cli.Context) error {

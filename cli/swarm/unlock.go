@@ -113,7 +113,7 @@ func unlockKey(s *iostreams.Streams) *cli.Command {
 				if len(behind) > 0 {
 					return &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New(keys.FormerKeyText(behind))}
 				}
-				return keys.AwaitSaved(ctx, api)
+				return keys.CheckSaved(ctx, api)
 			}
 			if err := printUnlockKey(s, c, key, behind); err != nil || !c.Bool("rotate") {
 				return err

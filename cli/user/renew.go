@@ -3,6 +3,7 @@ package user
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func renew(s *iostreams.Streams) *cli.Command {
@@ -79,6 +81,9 @@ func renewOwn(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	if c.Bool("if-due") && rpc.IsEarlyRenewal(err) {
 		next, err = contextstore.Open(s.Getenv).Get(name)
 	}
+	if rpc.IsEarlyRenewal(err) {
+		return iostreams.WithHint(err, rpc.HintOf(err)+"; a script that renews in each run can use: ctl user renew --if-due")
+	}
 	if err != nil {
 		return err
 	}
@@ -120,7 +125,28 @@ func Renew(ctx context.Context, api *conn.Conn, name string) (*contextstore.Cont
 	if err != nil {
 		return nil, err
 	}
-	return next, store.Replace(name, next)
+	if err := store.Replace(name, next); err != nil {
+		return nil, err
+	}
+	if !who.ImportedAt.IsZero() {
+		api.Streams().Info("context %s has a new certificate, and the file from which it was imported no longer works", name)
+	}
+	warnIfShortened(api.Streams(), next, resp.GetIssued().GetUser())
+	return next, nil
+}
+
+// lifetimeRounding is the difference between a certificate's lifetime and its user's ttl that needs no warning. An external CA rounds
+// its times to minutes.
+const lifetimeRounding = 2 * time.Minute
+
+// warnIfShortened warns if a new certificate expires before the ttl of its user has passed.
+func warnIfShortened(s *iostreams.Streams, who *contextstore.Context, u *modelv1.User) {
+	until := who.Credential.Identity.NotAfter
+	life, wanted := until.Sub(time.Unix(0, u.GetCurrent().GetIssuedAt())), time.Duration(u.GetTtl())
+	if u.GetLogin() == nil && life < wanted-lifetimeRounding {
+		s.Warn(fmt.Sprintf("the certificate of user %s lasts only %v instead of %v, until %s; an external CA sets the lifetime in its profile skep-user, and no certificate outlasts its root",
+			who.Name(), life.Round(time.Minute), wanted, until.UTC().Format(time.RFC3339)))
+	}
 }
 
 // EnsureSignedBy returns the named context with a certificate signed by root, the next root CA.

@@ -149,6 +149,7 @@ func (o *output) write(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey) erro
 	if err != nil {
 		return err
 	}
+	warnIfShortened(o.s, who, issued.GetUser())
 	data, err := who.Marshal()
 	if err != nil {
 		return err

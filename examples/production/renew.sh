@@ -4,5 +4,5 @@ lego --server https://acme-v02.api.letsencrypt.org/directory --accept-tos --emai
   $(printf ' --domains %s' $domains) --http --pem --path /acme $action
 cat /renew.sh >/acme/last.sh
 ctl login
-trap 'ctl logout' EXIT # a rotation of the root CA would wait for the login
+trap 'ctl logout' EXIT
 ctl secret rotate --if-changed cert "/acme/certificates/${domains%% *}.pem"

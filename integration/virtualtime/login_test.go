@@ -419,7 +419,7 @@ func TestAnAddressOutlivesRotationsButNoCompromisedManager(t *testing.T) {
 	})
 }
 
-func TestARootRotationWaitsTenMinutesForALogin(t *testing.T) {
+func TestARootRotationWithQuarantineWaitsTenMinutesForALogin(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		p := m.addPlatform(asOperator)

@@ -86,8 +86,8 @@ func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.
 				}
 			}
 		}
-		if t.Logf("%d rotations", len(rotations)); len(rotations) < 15 || len(rotations) > 36 || len(waitedFor) != 2 || !waitedFor["w2"] || !waitedFor[jobContext] {
-			t.Errorf("%d rotations have waited for %v, want 15 to 36, and the absent node and user", len(rotations), waitedFor)
+		if t.Logf("%d rotations", len(rotations)); len(rotations) < 15 || len(rotations) > 36 || len(waitedFor) != 1 || !waitedFor["w2"] {
+			t.Errorf("%d rotations have waited for %v, want 15 to 36, and only the absent node", len(rotations), waitedFor)
 		}
 
 		for _, h := range running {
@@ -133,7 +133,7 @@ func TestAScheduledRotationKeepsItsPolicyAndGetsABackupWhileItWaits(t *testing.T
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		m.restartWithBackupCommand("/bin/cat >/dev/null")
-		m.user("absent", asViewer, 3*month)
+		c.workers(1, m)[0].kill()
 		m.updateSettings(&modelv1.ClusterSpec{RootRotation: int64(month), Backup: &modelv1.BackupSchedule{Every: int64(3 * month), Recipients: []string{backupRecipient}}})
 		j := c.jobWith(m.user(jobContext, modelv1.UserRole_USER_ROLE_ADMIN, 3*month))
 		if m.stayOff(month - time.Hour); m.root().GetRotation() != nil {
@@ -144,7 +144,7 @@ func TestAScheduledRotationKeepsItsPolicyAndGetsABackupWhileItWaits(t *testing.T
 		m.stayOff(48 * time.Hour)
 		got, now := j.rotate(nil, unharmed), m.root().GetRotation()
 		if got.ExitCode != 5 || !bytes.Equal(now.GetId(), begun.GetId()) || now.GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT || now.GetBehind() != 1 {
-			t.Errorf("an admin's job ends with %+v and leaves %v, want 5 and the rotation waiting for one user", got, now)
+			t.Errorf("an admin's job ends with %+v and leaves %v, want 5 and the rotation waiting for one node", got, now)
 		}
 		if saved := m.record().GetBackups().GetSavedAt(); saved < begun.GetStartedAt() {
 			t.Error("no backup has the next root")
@@ -174,9 +174,10 @@ func TestAScheduleAndAGivenRootExcludeEachOther(t *testing.T) {
 
 func TestAJobEndsAnOverdueRotationThatWaitsOnlyForIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		m := c.managers(1, &modelv1.ClusterSpec{RootRotation: int64(24 * time.Hour)})[0]
+		m := c.managers(1, nil)[0]
 		j := c.jobWith(m.user(jobContext, asRotator, month))
-		m.stayOff(24 * time.Hour)
+		m.rotateUntilRenewal()
+		m.rotate(&controlv1.RotateRootRequest{OnStraggler: modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT})
 		m.stayOff(25 * time.Hour)
 		if behind := m.root().GetRotation().GetBehind(); behind != 1 {
 			t.Fatalf("the rotation waits for %d, want the job", behind)
@@ -246,25 +247,18 @@ func TestARotationFromAClockThatWasAheadShutsNobodyOut(t *testing.T) {
 	})
 }
 
-func TestAScheduledRotationWaitsForAnIdleLoginUntilItsEndOrARequest(t *testing.T) {
+func TestAScheduledRotationNeitherWaitsForAnIdleLoginNorEndsIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, &modelv1.ClusterSpec{ManagerCertExpiry: int64(3 * month)})[0]
-		p := m.addPlatform(modelv1.UserRole_USER_ROLE_ROTATOR)
+		p := m.addPlatform(asViewer)
 		m.updateSettings(&modelv1.ClusterSpec{RootRotation: int64(month)})
-		for _, requested := range []bool{false, true} {
-			m.stayOff(time.Until(clusterspec.NextRootRotation(m.record())) - 5*time.Minute)
-			returns, idle := p.login(), p.login()
-			m.stayOff(5 * time.Minute)
-			m.stayOff(20 * time.Minute)
-			if err := returns.run(readRoot); err != nil || !m.inPhase(inRenew) {
-				t.Fatalf("a login that was idle for 20 minutes: %v, with the rotation %v", err, m.root().GetRotation())
-			}
-			if begin := time.Now(); !requested {
-				m.stayOff(time.Until(idle.identity().NotAfter))
-			} else if got := returns.rotate(nil, unharmed); got.ExitCode != 0 || got.Nodes != 1 || got.Renewed != 1 || time.Since(begin) > time.Minute {
-				t.Errorf("the job has ended after %v with %+v, want one renewed node at once", time.Since(begin), got)
-			}
-			c.until(time.Minute, "the end of the rotation", func() bool { return m.rotated(done) })
+		m.stayOff(time.Until(clusterspec.NextRootRotation(m.record())) - 5*time.Minute)
+		idle := p.login()
+		m.stayOff(5 * time.Minute)
+		c.until(time.Minute, "the end of the rotation", func() bool { return m.rotated(done) })
+		m.stayOff(20 * time.Minute)
+		if err := idle.run(readRoot); err != nil {
+			t.Errorf("a login that was idle during the rotation: %v", err)
 		}
 	})
 }

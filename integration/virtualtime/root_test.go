@@ -390,13 +390,13 @@ func TestRootRotationIsReplacedByAnother(t *testing.T) {
 }
 
 // TestUserRenewsDuringRootRotation checks that a context learns the next root when it is used,
-// and renews under it regardless of the certificate's age. The rotation waits for that.
+// and renews under it regardless of the certificate's age. A rotation with quarantine waits for that.
 func TestUserRenewsDuringRootRotation(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
 		ms[0].ready(3)
 		who := ms[0].updateManagers(ms[0].user("alice", asViewer, 20*24*time.Hour))
-		ms[0].rotate(&controlv1.RotateRootRequest{})
+		ms[0].rotate(&controlv1.RotateRootRequest{OnStraggler: quarantine})
 		c.until(time.Minute, "all nodes renewed", func() bool { r := ms[0].root().GetRotation(); return r.GetRenewed() == 3 && r.GetBehind() == 1 })
 		if s := ms[0].root().GetRotation().GetStragglers()[0]; s.GetName() != "alice" || !strings.Contains(s.GetReason(), "ctl user renew") {
 			t.Errorf("the straggler is %v, want alice and the renew command", s)

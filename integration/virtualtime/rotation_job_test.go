@@ -91,6 +91,9 @@ func (j remoteJob) rotate(store keys.UnlockKeyStore, killAfter int64) (result jo
 		ctx, f.kill = context.WithCancel(j.c.t.Context())
 		defer f.kill()
 		job := keys.Job{API: api, Limit: ctl.AnswerTimeout, Tokens: true, Root: &controlv1.RotateRootRequest{RequestId: requestID(), OnStraggler: quarantine}}
+		if j.routine {
+			job.Root.OnStraggler, job.Root.Deadline = modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT, int64(time.Hour)
+		}
 		if store != nil {
 			job.UnlockKeys = fusedStore{store, f}
 		}

@@ -24,6 +24,8 @@ type remoteJob struct {
 	streams *iostreams.Streams
 	store   *contextstore.Store
 	dial    func(ctx context.Context, address string) (net.Conn, error)
+	// routine lets rotate use the default policy, with a deadline of an hour.
+	routine bool
 }
 
 const jobContext = "nightly"
@@ -92,9 +94,9 @@ func (j remoteJob) dieInRenewal(between func()) {
 	}
 }
 
-// rotateUntilRenewal starts a root rotation and waits until the next root signs.
+// rotateUntilRenewal starts a root rotation for which users must renew, and waits until the next root signs.
 func (h *host) rotateUntilRenewal() {
-	h.rotate(&controlv1.RotateRootRequest{})
+	h.rotate(&controlv1.RotateRootRequest{OnStraggler: quarantine})
 	h.c.until(2*time.Minute, "the next root signs", func() bool { return h.inPhase(inRenew) })
 }
 
@@ -125,6 +127,20 @@ func TestAJobThatDiesWhileItRenewsItsCertificateKeepsItsAccess(t *testing.T) {
 			err := j.run(func(ctx context.Context, api *ctl.Conn) error { _, err := user.Renew(ctx, api, jobContext); return err })
 			if err = errors.Join(err, j.run(readRoot)); err != nil {
 				t.Errorf("the next renewal and the command after it: %v", err)
+			}
+		})
+	})
+	t.Run("routine rotations follow", func(t *testing.T) {
+		inBubble(t, func(t *testing.T, c *cluster) {
+			m := c.managers(1, nil)[0]
+			j := m.remoteJob()
+			j.dieInRenewal(m.rotateFully)
+			for range ca.MaxPreviousRoots + 1 {
+				m.rotateFully()
+			}
+			time.Sleep(time.Minute)
+			if err := j.run(readRoot); err != nil {
+				t.Errorf("the next command: %v", err)
 			}
 		})
 	})

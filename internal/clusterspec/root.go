@@ -12,6 +12,14 @@ const (
 	MaxRootRotation = 10 * 366 * 24 * time.Hour
 )
 
+// The limits for the deadline of a root rotation. A caller without the role admin needs at least MinRotatorDeadline, because nodes
+// and users that miss the deadline can be locked out.
+const (
+	MinRootDeadline    = time.Minute
+	MinRotatorDeadline = time.Hour
+	MaxRootDeadline    = 90 * 24 * time.Hour
+)
+
 // NextRootRotation returns the log time at which the leader starts a rotation of the root CA: one interval after the end of the
 // last one. It returns the zero time without a schedule, and during a rotation.
 func NextRootRotation(c *modelv1.Cluster) time.Time {

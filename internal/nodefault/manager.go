@@ -35,9 +35,9 @@ var managerRows = []*Row{
 		// After a restart, this fault is the reason why the node is down.
 		whileDown: true,
 		Meaning:   "The unlock command [does not print the current unlock key](../how-to/autolock.md#if-the-key-is-not-saved), so the manager stays locked after a restart.",
-		applies:   func(in Input) bool { return in.Node.GetDescription().GetUnlockKeySave().GetFault() != "" },
+		applies:   func(in Input) bool { return UnlockKeyFault(in.Node) != "" },
 		describe: func(in Input) Details {
-			return inDaemonLog("it stays locked after a restart, because it has not saved the unlock key: " + in.Node.GetDescription().GetUnlockKeySave().GetFault())
+			return inDaemonLog("it stays locked after a restart, because it has not saved the unlock key: " + UnlockKeyFault(in.Node))
 		},
 	},
 	{
@@ -70,6 +70,9 @@ func isPromoted(in Input) bool {
 func promotionFailed(in Input) bool {
 	return isPromoted(in) && in.Node.GetDescription().GetPromotionFault() != ""
 }
+
+// UnlockKeyFault returns why the unlock command of n does not print the current key, or "".
+func UnlockKeyFault(n *modelv1.Node) string { return n.GetDescription().GetUnlockKeySave().GetFault() }
 
 // HasSaveCommand reports whether the daemon of n has a command that saves the unlock key. A daemon without one reports only
 // faults, which have no number.

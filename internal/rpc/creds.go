@@ -64,6 +64,9 @@ func (*connInfo) AuthType() string { return "skep" }
 type tlsCreds struct {
 	transportCreds
 	*handshakeGuard
+	credential *ca.Holder
+	// authorizer returns that of the server at the moment, or nil.
+	authorizer func() Authorizer
 }
 
 // handshakeGuard limits handshakes and connections.
@@ -80,9 +83,9 @@ type handshakeGuard struct {
 	limiter *handshake.Limiter
 }
 
-func newTLSCreds(h *ca.Holder, log *slog.Logger) transportCreds {
-	return tlsCreds{credentials.NewTLS(ServerTLS(h)), &handshakeGuard{
-		log: log, warned: rate.Sometimes{Interval: time.Second}, limiter: handshake.NewLimiter(runtime.GOMAXPROCS(0))}}
+func newTLSCreds(h *ca.Holder, authorizer func() Authorizer, log *slog.Logger) transportCreds {
+	guard := &handshakeGuard{log: log, warned: rate.Sometimes{Interval: time.Second}, limiter: handshake.NewLimiter(runtime.GOMAXPROCS(0))}
+	return tlsCreds{transportCreds: credentials.NewTLS(nil), handshakeGuard: guard, credential: h, authorizer: authorizer}
 }
 
 func (c tlsCreds) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -96,7 +99,7 @@ func (c tlsCreds) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo,
 		return nil, nil, errors.Join(err, raw.Close())
 	}
 	limited := c.limiter.NewConn(raw, time.Now().Add(handshakeTime))
-	conn, info, err := c.transportCreds.ServerHandshake(limited)
+	conn, info, err := credentials.NewTLS(serverTLS(c.credential, c.authorizer(), raw)).ServerHandshake(limited)
 	limited.Finish()
 	if err != nil {
 		return nil, nil, err
@@ -140,7 +143,7 @@ func (g *handshakeGuard) admit(conn net.Conn, i *connInfo) (net.Conn, error) {
 	return &counted{Conn: conn, leave: leave}, nil
 }
 
-// readIdentity reads the identity from a certificate that ServerTLS has verified.
+// readIdentity reads the identity from a certificate that serverTLS has verified.
 func (i *connInfo) readIdentity(cert *x509.Certificate) error {
 	if ca.IsUser(cert) {
 		who, err := ca.UserFromCert(cert)
@@ -152,7 +155,7 @@ func (i *connInfo) readIdentity(cert *x509.Certificate) error {
 	return err
 }
 
-func (c tlsCreds) Clone() transportCreds { return tlsCreds{c.transportCreds.Clone(), c.handshakeGuard} }
+func (c tlsCreds) Clone() transportCreds { return c }
 
 // admitAnonymous counts a connection without a certificate and limits its bytes and duration.
 // Such a connection serves one enrollment.
@@ -213,11 +216,11 @@ func peerUID(c net.Conn) (uint32, error) {
 	return socketUID(raw)
 }
 
-// ServerTLS returns the TLS configuration of a node's server. It accepts peers without a
+// serverTLS returns the TLS configuration of a node's server for one connection. It accepts peers without a
 // certificate (Anyone) and verifies every certificate against this cluster. It accepts an
 // expired certificate, so that each call can return a clear error. Each handshake uses
 // the current content of h, so renewals and new roots need no restart.
-func ServerTLS(h *ca.Holder) *tls.Config {
+func serverTLS(h *ca.Holder, judge Authorizer, conn net.Conn) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{"h2"},
@@ -235,7 +238,10 @@ func ServerTLS(h *ca.Holder) *tls.Config {
 				return nil
 			}
 			if ca.IsUser(state.PeerCertificates[0]) {
-				_, err := verifyUser(h, state)
+				err := verifyUser(h, judge, state.PeerCertificates)
+				if errors.Is(err, errNoUserRecords) { // an alert would tell the user that the certificate has ended
+					return errors.Join(err, conn.Close())
+				}
 				return err
 			}
 			_, err := verify(h, state, unlimitedGrace)

@@ -18,7 +18,7 @@ import (
 func TestServerLimitsHandshakes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		creds, ok := newTLSCreds(&ca.Holder{}, slog.New(slog.DiscardHandler)).(tlsCreds)
+		creds, ok := newTLSCreds(&ca.Holder{}, func() Authorizer { return nil }, slog.New(slog.DiscardHandler)).(tlsCreds)
 		if !ok {
 			t.Fatal("newTLSCreds returned another type")
 		}

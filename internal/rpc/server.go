@@ -150,7 +150,8 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, methods: map[string]*method{}, mounts: map[string]*mountPoint{}}
 	s.SetManager(cfg.Authorizer, cfg.Leader)
-	s.tls = grpc.NewServer(s.options(newTLSCreds(cfg.Credential, cfg.Log))...)
+	authorizer := func() Authorizer { return s.managerSide.Load().authorizer }
+	s.tls = grpc.NewServer(s.options(newTLSCreds(cfg.Credential, authorizer, cfg.Log))...)
 	s.unix = grpc.NewServer(s.options(unixCreds{})...)
 	return s, nil
 }

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -168,21 +169,48 @@ func RefuseEarlyRenewal(user string, age time.Duration, from time.Time) error {
 // IsEarlyRenewal reports whether err is a result of RefuseEarlyRenewal.
 func IsEarlyRenewal(err error) bool { return strings.HasPrefix(HintOf(err), earlyRenewalHint) }
 
-// verifyUser checks a user's certificate chain against the current roots. It accepts a
-// certificate outside its validity, so that each call can return a clear error.
-func verifyUser(h *ca.Holder, state tls.ConnectionState) (ca.UserIdentity, error) {
+// UserRoots is an Authorizer that accepts the certificates of users after a rotation of their root. With any other, they are refused.
+type UserRoots interface {
+	// RootOfUser returns the root, in DER, that must have signed a certificate. It returns nil unless the certificate is on record, so
+	// the key of a previous root does not pass a handshake by itself.
+	RootOfUser(who ca.UserIdentity) []byte
+}
+
+// errNoUserRecords is the result of a handshake with a user's certificate that only a manager could verify.
+var errNoUserRecords = errors.New("the certificate of a user has an unknown root, and this node does not have the records of users")
+
+// verifyUser checks a user's certificate chain against the current roots, or against the root in its record. judge is nil unless
+// this node is a manager. verifyUser accepts a certificate outside its validity, so that each call can return a clear error.
+func verifyUser(h *ca.Holder, judge Authorizer, chain []*x509.Certificate) error {
 	c := h.Get()
 	if c == nil {
-		return ca.UserIdentity{}, errors.New("this node is in no cluster and trusts no roots")
+		return errors.New("this node is in no cluster and trusts no roots")
 	}
-	who, err := c.Roots.VerifyUser(state.PeerCertificates, time.Now())
-	if err != nil && !errors.Is(err, ca.ErrClock) {
-		return ca.UserIdentity{}, err
+	who, err := ca.UserFromCert(chain[0])
+	if err != nil {
+		return err
 	}
 	if who.Cluster != c.Identity.Cluster {
-		return ca.UserIdentity{}, fmt.Errorf("user %s belongs to cluster %s, this node to %s", who.Name, who.Cluster, c.Identity.Cluster)
+		return fmt.Errorf("user %s belongs to cluster %s, this node to %s", who.Name, who.Cluster, c.Identity.Cluster)
 	}
-	return who, nil
+	verify := func(roots *ca.Bundle) error {
+		if _, err := roots.VerifyUser(chain, time.Now()); !errors.Is(err, ca.ErrClock) {
+			return err
+		}
+		return nil
+	}
+	if err = verify(c.Roots); !errors.As(err, new(x509.UnknownAuthorityError)) {
+		return err
+	}
+	if judge == nil {
+		return errNoUserRecords
+	}
+	if records, ok := judge.(UserRoots); ok {
+		if recorded, parseErr := ca.ParseBundle([][]byte{records.RootOfUser(who)}); parseErr == nil {
+			return verify(recorded)
+		}
+	}
+	return err
 }
 
 // inGrace reports whether a certificate is invalid only because it expired, at most grace

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -28,6 +29,9 @@ func (s *Server) CondemnNode(ctx context.Context, msg *controlv1.CondemnNodeRequ
 		var f faults.List
 		validateRotationEnd(&f, msg.GetDeadline(), msg.GetOnStraggler())
 		if err := f.Err("node " + msg.GetRef()); err != nil {
+			return id.ID{}, err
+		}
+		if err := compromise.CheckPolicy(snap, msg); err != nil {
 			return id.ID{}, err
 		}
 		return s.compromisedNode(ctx, snap, msg.GetRef())
@@ -171,10 +175,6 @@ func RevokeToken(tx *store.Tx, token id.ID, reason string) error {
 	return revoke(tx, token, "the swarm", reason)
 }
 
-// minRotatorDeadline is the shortest deadline that a rotator may set. Nodes and users that miss
-// the deadline lose access.
-const minRotatorDeadline = time.Hour
-
 // checkRotatorLimits limits callers without the role admin to a plain rotation. They may not provide
 // a root, change settings, set a short deadline or replace the rotation of another
 // caller.
@@ -187,7 +187,7 @@ func checkRotatorLimits(ctx context.Context, msg *controlv1.RotateRootRequest) e
 	f.Check(len(msg.GetExternal()) == 0 && len(msg.GetCross()) == 0, "use an external CA")
 	f.Check(msg.GetCertExpiry() == 0, "change the lifetime of certificates")
 	f.Check(!msg.GetReplace(), "replace the rotation in progress")
-	f.Check(msg.GetDeadline() == 0 || time.Duration(msg.GetDeadline()) >= minRotatorDeadline, "set a deadline of less than %v", minRotatorDeadline)
+	f.Check(msg.GetDeadline() == 0 || time.Duration(msg.GetDeadline()) >= clusterspec.MinRotatorDeadline, "set a deadline of less than %v", clusterspec.MinRotatorDeadline)
 	if len(f) == 0 {
 		return nil
 	}

@@ -69,14 +69,15 @@ func (s *Server) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (
 	if len(c.GetUnlockKey()) == 0 {
 		return nil, errAutolockOff(snap)
 	}
-	return &controlv1.GetUnlockKeyResponse{
-		UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber(), Behind: outdatedUnlockKeys(snap, c), Unsaved: unsavedUnlockKeys(snap, c),
-	}, nil
+	resp := &controlv1.GetUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber(), Behind: outdatedUnlockKeys(snap, c)}
+	resp.Unsaved, resp.Outdated = unsavedUnlockKeys(snap, c)
+	return resp, nil
 }
 
 // unsavedUnlockKeys returns the managers that have not saved the current unlock key, by name. If any manager has a save command,
-// a manager without one counts too, because the operator has probably forgotten its flags.
-func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out []*controlv1.UnsavedUnlockKey) {
+// a manager without one counts too, because the operator has probably forgotten its flags. outdated has the other managers
+// whose unlock command prints a different key.
+func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out, outdated []*controlv1.UnsavedUnlockKey) {
 	var managers []*modelv1.Node
 	for m := range snap.Members() {
 		if !store.IsWitness(m) {
@@ -91,10 +92,14 @@ func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out []*control
 		}
 		if unsaved {
 			out = append(out, &controlv1.UnsavedUnlockKey{Manager: display.NodeName(n), Fault: fault})
+		} else if fault := nodefault.UnlockKeyFault(n); fault != "" {
+			outdated = append(outdated, &controlv1.UnsavedUnlockKey{Manager: display.NodeName(n), Fault: fault})
 		}
 	}
-	slices.SortFunc(out, func(a, b *controlv1.UnsavedUnlockKey) int { return strings.Compare(a.GetManager(), b.GetManager()) })
-	return out
+	byName := func(a, b *controlv1.UnsavedUnlockKey) int { return strings.Compare(a.GetManager(), b.GetManager()) }
+	slices.SortFunc(out, byName)
+	slices.SortFunc(outdated, byName)
+	return out, outdated
 }
 
 // RotateUnlockKey replaces the unlock key. Each manager encrypts its keys with the new

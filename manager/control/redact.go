@@ -45,7 +45,7 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 	}
 	out := &modelv1.Cluster{
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), Spec: c.GetSpec(), Root: publicRoot(c.GetRoot()),
-		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
+		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(), HistoryAt: c.GetHistoryAt(),
 		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
 		ImageTrust: c.GetImageTrust(), ChecksAddresses: c.GetChecksAddresses(), ServiceCa: serviceca.Public(c.GetServiceCa()),
 		FloatingAddresses: c.GetFloatingAddresses(),
@@ -80,7 +80,7 @@ func publicRoot(r *modelv1.RootCA) *modelv1.RootCA {
 		out.Rotation = &modelv1.RootRotation{
 			Id: x.GetId(), Phase: x.GetPhase(), From: publicRootKey(x.GetFrom()), To: publicRootKey(x.GetTo()), Cross: x.GetCross(),
 			Dropped: x.GetDropped(), StartedAt: x.GetStartedAt(), PhaseAt: x.GetPhaseAt(), Deadline: x.GetDeadline(),
-			OnStraggler: x.GetOnStraggler(), Spread: x.GetSpread(), WaitsForLogins: x.GetWaitsForLogins(),
+			OnStraggler: x.GetOnStraggler(), Spread: x.GetSpread(), WaitsForLogins: x.GetWaitsForLogins(), KeepsUsers: x.GetKeepsUsers(),
 		}
 	}
 	if x := r.GetLast(); x != nil {

@@ -51,7 +51,7 @@ func TestHiddenFieldsOfPublicRecords(t *testing.T) {
 	}{
 		{cluster, publicCluster(cluster), []string{
 			"condemnation.by", "condemnation.known_access", "condemnation.nodes.exposure", "condemned.known_access", "condemned.nodes.exposure",
-			"condemned.stragglers", "former_leases", "history_at", "history_index", "longest_lease",
+			"condemned.stragglers", "former_leases", "history_index", "longest_lease",
 			"manager_token", "previous_manager_token", "previous_worker_token",
 			"root.ancestors", "root.external.auth_key", "root.key", "root.last.stragglers", "root.rotation.by",
 			"root.rotation.from.external.auth_key", "root.rotation.from.key",

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/keys/compromise"
@@ -30,14 +31,9 @@ type RootRotator interface {
 	VerifyExternal(ctx context.Context, c *modelv1.Cluster, external []*modelv1.ExternalCA) error
 }
 
-const (
-	// These are the limits for the deadline of a rotation.
-	minRotation = time.Minute
-	maxRotation = 90 * 24 * time.Hour
-	// watchRootInterval is the minimum time between two messages of WatchRoot, because each
-	// message counts all nodes.
-	watchRootInterval = 200 * time.Millisecond
-)
+// watchRootInterval is the minimum time between two messages of WatchRoot, because each
+// message counts all nodes.
+const watchRootInterval = 200 * time.Millisecond
 
 // GetRoot returns the root CA.
 func (s *Server) GetRoot(ctx context.Context, _ *controlv1.GetRootRequest) (*controlv1.GetRootResponse, error) {
@@ -138,7 +134,7 @@ func checkRotation(msg *controlv1.RotateRootRequest) error {
 // the current value.
 func validateRotationEnd(f *faults.List, deadline int64, policy modelv1.StragglerPolicy) {
 	d := time.Duration(deadline)
-	f.Check(d == 0 || d >= minRotation && d <= maxRotation, "deadline %v: want %v to %v", d, minRotation, maxRotation)
+	f.Check(d == 0 || d >= clusterspec.MinRootDeadline && d <= clusterspec.MaxRootDeadline, "deadline %v: want %v to %v", d, clusterspec.MinRootDeadline, clusterspec.MaxRootDeadline)
 	_, known := modelv1.StragglerPolicy_name[int32(policy)]
 	f.Check(known, "straggler policy: want wait or quarantine")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -66,9 +67,13 @@ func (s *Server) GetUser(_ context.Context, msg *controlv1.GetUserRequest) (*con
 
 // ListManagers returns the managers to which clients may connect. Agents get the same
 // list.
-func (s *Server) ListManagers(context.Context, *controlv1.ListManagersRequest) (*controlv1.ListManagersResponse, error) {
+func (s *Server) ListManagers(ctx context.Context, _ *controlv1.ListManagersRequest) (*controlv1.ListManagersResponse, error) {
+	caller, _ := rpc.FromContext(ctx)
 	snap := s.snapshot()
-	return &controlv1.ListManagersResponse{Managers: s.cfg.Managers(snap), Roots: snap.Cluster().GetRoot().GetCertificates()}, nil
+	root := snap.Cluster().GetRoot()
+	return &controlv1.ListManagersResponse{
+		Managers: s.cfg.Managers(snap), Roots: root.GetCertificates(), RotationKeepsCaller: rootca.KeepsUser(root, snap.User(caller.UserIdentity.User)),
+	}, nil
 }
 
 // CreateUser creates a user and records the first certificate. A request with the same

@@ -89,26 +89,26 @@ func checkCertificate(snap *store.Snapshot, p rpc.Proof) (*modelv1.Node, certSta
 	if n == nil {
 		return nil, certUnknown
 	}
-	status := compare(snap.Cluster().GetRoot(), n, p.Generation, p.KeySHA256)
+	status := compare(snap.Cluster().GetRoot(), store.Trusted, n, p.Generation, p.KeySHA256)
 	if (status == certCurrent || status == certPrevious) && p.Generation <= n.GetRevoked() {
 		return n, certRevoked
 	}
 	return n, status
 }
 
-// compare compares a certificate with a record.
-func compare(root *modelv1.RootCA, have certificates, generation uint64, key ca.Digest) certStatus {
+// compare compares a certificate with a record. accepts judges the root that has signed the recorded certificate.
+func compare(root *modelv1.RootCA, accepts func(root *modelv1.RootCA, issuer []byte) bool, have certificates, generation uint64, key ca.Digest) certStatus {
 	cur, prev := have.GetCurrent(), have.GetPrevious()
 	switch {
 	case generation > cur.GetGeneration():
 		return certNewer
 	case generation == cur.GetGeneration() && bytes.Equal(key[:], cur.GetKeySha256()):
-		if !store.Trusted(root, cur.GetIssuer()) {
+		if !accepts(root, cur.GetIssuer()) {
 			return certUntrusted
 		}
 		return certCurrent
 	case prev != nil && generation == prev.GetGeneration() && bytes.Equal(key[:], prev.GetKeySha256()):
-		if !store.Trusted(root, prev.GetIssuer()) {
+		if !accepts(root, prev.GetIssuer()) {
 			return certUntrusted
 		}
 		return certPrevious

@@ -1,14 +1,17 @@
 package identity
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -49,7 +52,36 @@ func (a *Authorizer) findUser(p rpc.UserProof) (*modelv1.User, certStatus) {
 	if u == nil || u.GetLogin() != nil && time.Now().UnixNano() > u.GetLogin().GetEndsAt() {
 		return nil, certUnknown
 	}
-	return u, compare(snap.Cluster().GetRoot(), u, p.Generation, p.KeySHA256)
+	status := compare(snap.Cluster().GetRoot(), store.AcceptsUserIssuer, u, p.Generation, p.KeySHA256)
+	if (status == certCurrent || status == certPrevious) && recordOf(u, p.UserIdentity) == nil {
+		return u, certSuperseded
+	}
+	return u, status
+}
+
+// expiryRounding is the time by which a certificate can outlast its record, until the leader has recorded what an external CA has signed.
+const expiryRounding = 2 * time.Minute
+
+// recordOf returns the record of a user's certificate, or nil. It also compares the name and the expiry, because the holder of a
+// user's key and of a leaked root key could sign others.
+func recordOf(u *modelv1.User, who ca.UserIdentity) *modelv1.Certificate {
+	for _, c := range []*modelv1.Certificate{u.GetCurrent(), u.GetPrevious()} {
+		if c.GetGeneration() != who.Generation || !bytes.Equal(c.GetKeySha256(), who.KeySHA256[:]) {
+			continue
+		}
+		if u.GetName() == who.Name && !who.NotAfter.After(time.Unix(0, c.GetNotAfter()).Add(expiryRounding)) {
+			return c
+		}
+	}
+	return nil
+}
+
+var _ rpc.UserRoots = (*Authorizer)(nil)
+
+// RootOfUser returns the root that has signed a recorded certificate, if its users keep their certificates.
+func (a *Authorizer) RootOfUser(who ca.UserIdentity) []byte {
+	snap := a.Store.Snapshot()
+	return store.UserRoot(snap.Cluster().GetRoot(), recordOf(snap.User(who.User), who).GetIssuer())
 }
 
 // userResult returns the reason why a user is refused, or nil.

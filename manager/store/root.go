@@ -67,14 +67,31 @@ func Trusted(r *modelv1.RootCA, issuer []byte) bool {
 	return false
 }
 
-// TrustedIssuers returns the digests of the roots that r trusts, for callers that check many certificates.
-func TrustedIssuers(r *modelv1.RootCA) map[string]bool {
-	trusted := map[string]bool{}
+// UserRoot returns the root with the digest issuer, in DER, if the users keep the certificates that it has signed. That is a
+// trusted root, or one that only routine rotations have followed. The latter proves nothing by itself, because its key can
+// have leaked: the caller must compare the certificate with the record of the user.
+func UserRoot(r *modelv1.RootCA, issuer []byte) []byte {
 	for _, der := range r.GetCertificates() {
-		d := ca.RootDigest(der)
-		trusted[string(d[:])] = true
+		if d := ca.RootDigest(der); bytes.Equal(d[:], issuer) {
+			return der
+		}
 	}
-	return trusted
+	return KeptRoot(r.GetAncestors(), issuer)
+}
+
+// KeptRoot returns the ancestor with the digest issuer, in DER, if its users keep their certificates.
+func KeptRoot(ancestors []*modelv1.RootLink, issuer []byte) []byte {
+	for _, link := range slices.Backward(ancestors) {
+		if d := ca.RootDigest(link.GetCertificate()); link.GetKeepsUsers() && bytes.Equal(d[:], issuer) {
+			return link.GetCertificate()
+		}
+	}
+	return nil
+}
+
+// AcceptsUserIssuer is Trusted for the recorded certificate of a user.
+func AcceptsUserIssuer(r *modelv1.RootCA, issuer []byte) bool {
+	return len(issuer) == 0 || UserRoot(r, issuer) != nil
 }
 
 // RootChain returns the roots from the one in the pin of an address to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.

@@ -92,9 +92,9 @@ func (s *Server) address(snap *store.Snapshot) *controlv1.LoginAddress {
 func (s *Server) EndExpiredLogins(ctx context.Context) error {
 	for more := true; more; {
 		_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-			now, trusted := time.Now(), store.TrustedIssuers(tx.Cluster().GetRoot())
+			now, root := time.Now(), tx.Cluster().GetRoot()
 			ended, err := tx.EndLogins(func(u *modelv1.User) bool {
-				return now.UnixNano() > min(u.GetLogin().GetEndsAt(), u.GetCurrent().GetNotAfter()) || !trusted[string(u.GetCurrent().GetIssuer())] ||
+				return now.UnixNano() > min(u.GetLogin().GetEndsAt(), u.GetCurrent().GetNotAfter()) || store.UserRoot(root, u.GetCurrent().GetIssuer()) == nil ||
 					hasLostItsKey(tx.Cluster(), u.GetLogin())
 			})
 			if err != nil {

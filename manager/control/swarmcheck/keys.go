@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
@@ -43,13 +44,12 @@ func exposedCAs(snap *store.Snapshot) (found weaknesses) {
 }
 
 func joinTokens(snap *store.Snapshot) weaknesses {
-	spec := snap.Cluster().GetSpec()
-	detail := "the default join tokens never end"
-	if spec.GetTokenRotation() != 0 {
-		detail = "the default join tokens last " + display.Duration(time.Duration(spec.GetTokenRotation()))
+	every, detail := clusterspec.TokenRotation(snap.Cluster()), "the default join tokens never end"
+	if every != 0 {
+		detail = "the default join tokens last " + display.Duration(every)
 	}
-	lasting := spec.GetTokenRotation() == 0 || time.Duration(spec.GetTokenRotation()) > maxTokenLife
-	found := weakIf(!spec.GetNoStandingTokens() && lasting, detail, "ctl swarm update --default-join-tokens off")
+	lasting := every == 0 || every > maxTokenLife
+	found := weakIf(!snap.Cluster().GetSpec().GetNoStandingTokens() && lasting, detail, "ctl swarm update --token-rotation 24h")
 	for t := range snap.Tokens() {
 		if left := time.Unix(0, t.GetExpiresAt()).Sub(snap.Now()); t.GetEnd() == modelv1.TokenEnd_TOKEN_END_UNSPECIFIED && left > maxTokenLife {
 			x, _ := id.FromBytes(t.GetId()) // the store has validated it
@@ -62,7 +62,13 @@ func joinTokens(snap *store.Snapshot) weaknesses {
 // longLivedUsers leaves out logins, which an issuer limits, and the role discovery, which reads no setting of a container.
 func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
 	for u := range snap.Users() {
+		if !store.AcceptsUserIssuer(snap.Cluster().GetRoot(), u.GetCurrent().GetIssuer()) { // a rotation has locked the user out
+			continue
+		}
 		life := time.Duration(u.GetTtl())
+		if c := u.GetCurrent(); len(snap.Cluster().GetRoot().GetExternal()) > 0 { // the CA chooses the lifetime
+			life = time.Duration(c.GetNotAfter() - c.GetIssuedAt()).Round(time.Hour)
+		}
 		if life <= maxUserLife || u.GetLogin() != nil || rpc.IsTeamRole(u.GetRole()) || u.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
 			continue
 		}

@@ -54,6 +54,18 @@ func plan(snap *store.Snapshot) action {
 	return end
 }
 
+// usersOfAncestors returns the users who have access with a certificate of a previous root, which ends with the recovery. After a
+// rotation of the recovery there are none. With an external CA there is no such rotation.
+func usersOfAncestors(snap *store.Snapshot) (users []*modelv1.RootStraggler) {
+	ancestors := snap.Cluster().GetRoot().GetAncestors()
+	for u := range snap.Users() {
+		if c := u.GetCurrent(); c.GetNotAfter() > snap.Now().UnixNano() && store.KeptRoot(ancestors, c.GetIssuer()) != nil {
+			users = append(users, &modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(), Reason: "certificate of a previous root"})
+		}
+	}
+	return users
+}
+
 // isManager reports whether a node is a manager or a member of the raft group.
 func isManager(snap *store.Snapshot, node []byte) bool {
 	x, err := id.FromBytes(node)

@@ -9,6 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -50,6 +53,20 @@ func Begin(c *modelv1.Cluster, node *modelv1.Condemned, msg *controlv1.CondemnNo
 	noteKnownAccess(c)
 	c.WorkerToken, c.ManagerToken, c.PreviousWorkerToken, c.PreviousManagerToken, c.PreviousUntil = nil, nil, nil, nil, 0
 	return false
+}
+
+// CheckPolicy refuses a request to wait for users if the recovery has no rotation that could wait for them.
+func CheckPolicy(snap *store.Snapshot, msg *controlv1.CondemnNodeRequest) error {
+	root := snap.Cluster().GetRoot()
+	if msg.GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT || !rootKeyExternal(root) || len(root.GetRotation().GetFrom().GetKey()) > 0 {
+		return nil
+	}
+	users := usersOfAncestors(snap)
+	if len(users) == 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "with an external CA, the recovery cannot wait for the users with certificates of earlier roots (%d), such as %s", len(users), users[0].GetName()),
+		"omit --on-straggler wait, and then give them new contexts: ctl user renew USER -o FILE")
 }
 
 // FindNode returns the entry of a node, or nil if the node is not compromised.

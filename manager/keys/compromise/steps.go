@@ -23,6 +23,9 @@ import (
 // the nodes that joined with the token.
 const maxRevocations = 10
 
+// maxStragglers limits the users that the result of a recovery lists.
+const maxStragglers = 1000
+
 // Config configures a Responder. Every field is required.
 type Config struct {
 	DB *store.DB
@@ -166,6 +169,10 @@ func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change 
 			if err := begin(c, x.GetBy(), at); err != nil {
 				return err
 			}
+		} else if running := c.GetRoot().GetRotation(); len(running.GetFrom().GetKey()) > 0 {
+			// The swarm is moving to an external CA, and still trusts a root whose key the compromised managers have.
+			x.Rotation = running.GetId()
+			running.Deadline, running.OnStraggler, running.KeepsUsers, running.WaitsForLogins = at+x.GetDeadline(), x.GetOnStraggler(), false, false
 		}
 		return tx.PutCluster(c)
 	}, nil
@@ -181,12 +188,13 @@ func (r *Responder) rotate(ctx context.Context, c *modelv1.Cluster, msg *control
 }
 
 // finish creates new default join tokens, unless the settings disable them. It deletes
-// the previous roots, because no token pins them and no login address may lead from them to the new one.
+// the previous roots, because no token pins them and no login address or context may lead from them to the new one.
 func finish(tx *store.Tx, worker, manager sealed.Secret) error {
 	c := proto.CloneOf(tx.Cluster())
 	condemnation, last := c.GetCondemnation(), c.GetRoot().GetLast()
 	if len(condemnation.GetRotation()) == 0 {
-		last = nil // the last rotation is unrelated
+		left := usersOfAncestors(tx.Snapshot) // the last rotation is unrelated
+		last = &modelv1.RootRotationEnd{Stragglers: left[:min(len(left), maxStragglers)], LeftBehind: uint64(len(left))}
 	}
 	c.Root.Former, c.Root.Via, c.Root.Ancestors = nil, nil, nil
 	if !c.GetSpec().GetNoStandingTokens() {

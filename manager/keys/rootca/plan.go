@@ -17,7 +17,7 @@ const (
 	trustTimeout = time.Minute
 	// renewalSpread is the time over which renewals are spread, for each node.
 	renewalSpread = 5 * time.Millisecond
-	// loginTimeout is the longest time for which a requested rotation waits for a login. Then the login ends with the previous root, and its
+	// loginTimeout is the longest time for which a requested rotation waits for a login that it does not keep. Then the login ends with the previous root, and its
 	// holder logs in again.
 	loginTimeout = 10 * time.Minute
 	// tokenOverlap is the time for which the old default join tokens stay valid after a
@@ -74,8 +74,7 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 			// Keep as many previous roots as the cross-signed chain covers.
 			former := append([]*modelv1.FormerRoot{{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross(), Until: until}}, root.GetFormer()...)
 			root.Former = former[:min(len(former), len(root.GetVia())/2)]
-			all := append(root.GetAncestors(), &modelv1.RootLink{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross()})
-			root.Ancestors = all[max(0, len(all)-ca.MaxAncestors):]
+			root.Ancestors = ancestorsAfter(root)
 		}
 		root.Certificates = root.GetCertificates()[:1]
 		root.Trust++
@@ -84,6 +83,16 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 			Nodes: c.nodes, Trusting: c.trusting, Renewed: c.renewed, Users: c.users, UsersRenewed: c.usersRenewed}
 		root.Rotation = nil
 	}}
+}
+
+// ancestorsAfter returns the ancestors that a root has when its rotation has completed.
+func ancestorsAfter(root *modelv1.RootCA) (all []*modelv1.RootLink) {
+	r := root.GetRotation()
+	for _, link := range root.GetAncestors() {
+		all = append(all, &modelv1.RootLink{Certificate: link.GetCertificate(), Cross: link.GetCross(), KeepsUsers: link.GetKeepsUsers() && r.GetKeepsUsers()})
+	}
+	all = append(all, &modelv1.RootLink{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross(), KeepsUsers: r.GetKeepsUsers()})
+	return all[max(0, len(all)-ca.MaxAncestors):]
 }
 
 // lastPinExpiry returns the time at which the last join token that pins the old root expires.

@@ -483,3 +483,16 @@ func TestTheResultOfARotationHasItsNumbers(t *testing.T) {
 		t.Errorf("got %v, want 2 renewed nodes", got)
 	}
 }
+
+func TestANextRootWithTheSameKeyIsRefused(t *testing.T) {
+	t.Parallel()
+	tc := newTestCluster(t, 1, 0)
+	c, msg := proto.CloneOf(tc.store.Snapshot().Cluster()), &controlv1.RotateRootRequest{}
+	from, err := From(c, msg)
+	tc.must(err)
+	reissued, err := issue.Cross(from.GetCertificate(), sealed.NewSecret(from.GetKey()), from.GetCertificate())
+	tc.must(err)
+	if err := Begin(c, msg, Next{From: from, To: &modelv1.RootKey{Certificate: reissued, Key: from.GetKey()}}, "somebody", 0); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}

@@ -146,14 +146,40 @@ func withDetail(detail string) string {
 	return ": " + detail
 }
 
-// mustRenew reports whether the rotation waits for a user's certificate. It ignores expired
+// keptIssuers returns the digests of the roots whose users do not have to renew during the rotation in progress.
+func keptIssuers(root *modelv1.RootCA) map[string]bool {
+	r, ancestors, kept := root.GetRotation(), root.GetAncestors(), map[string]bool{}
+	add := func(der []byte) {
+		d := ca.RootDigest(der)
+		kept[string(d[:])] = true
+	}
+	if r.GetPhase() != phaseBack {
+		ancestors = ancestorsAfter(root)
+	}
+	for _, link := range ancestors {
+		if link.GetKeepsUsers() {
+			add(link.GetCertificate())
+		}
+	}
+	if r.GetKeepsUsers() {
+		add(target(r))
+	}
+	return kept
+}
+
+// KeepsUser reports whether a rotation is in progress, and the user does not have to renew for it.
+func KeepsUser(root *modelv1.RootCA, u *modelv1.User) bool {
+	return root.GetRotation() != nil && keptIssuers(root)[string(u.GetCurrent().GetIssuer())]
+}
+
+// mustRenew reports whether the rotation waits for a user's certificate, unless it keeps that. It ignores expired
 // ones, and in a requested rotation logins after loginTimeout.
 // Certificates expire by the clock, which the log time now can be ahead of.
 func mustRenew(root *modelv1.RootCA, u *modelv1.User, now, clock time.Time) bool {
 	if r := root.GetRotation(); u.GetLogin() != nil && !r.GetWaitsForLogins() && now.UnixNano() >= min(r.GetPhaseAt()+int64(loginTimeout), r.GetDeadline()) {
 		return false
 	}
-	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > clock.UnixNano() && store.Trusted(root, u.GetCurrent().GetIssuer())
+	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > clock.UnixNano() && store.AcceptsUserIssuer(root, u.GetCurrent().GetIssuer())
 }
 
 // A count has the progress of a rotation.
@@ -180,9 +206,9 @@ func progress(snap *store.Snapshot, now time.Time) count {
 			out.node(g, n)
 		}
 	}
-	clock := now.Add(-max(0, time.Until(snap.Now())))
+	clock, kept := now.Add(-max(0, time.Until(snap.Now()))), keptIssuers(root)
 	for u := range snap.Users() {
-		if mustRenew(root, u, now, clock) && !g.unsigned {
+		if !g.unsigned && !kept[string(u.GetCurrent().GetIssuer())] && mustRenew(root, u, now, clock) {
 			out.user(g, u)
 		}
 	}
@@ -254,6 +280,7 @@ func View(snap *store.Snapshot) *controlv1.RootView {
 	root, now := snap.Cluster().GetRoot(), snap.Now()
 	out := &controlv1.RootView{
 		Certificates: root.GetCertificates(), Last: root.GetLast(), Now: now.UnixNano(), Cluster: snap.Cluster().GetId(),
+		External: len(root.GetExternal()) > 0,
 	}
 	r := root.GetRotation()
 	if r == nil {
@@ -264,6 +291,7 @@ func View(snap *store.Snapshot) *controlv1.RootView {
 		Id: r.GetId(), Phase: r.GetPhase(), Target: target(r), StartedAt: r.GetStartedAt(), Deadline: r.GetDeadline(),
 		OnStraggler: r.GetOnStraggler(), By: r.GetBy(), Nodes: c.nodes, Trusting: c.trusting, Renewed: c.renewed,
 		Users: c.users, UsersRenewed: c.usersRenewed, Stragglers: c.stragglers, Behind: c.behind, WaitsForLogins: r.GetWaitsForLogins(),
+		KeepsUsers: r.GetKeepsUsers() || r.GetPhase() == phaseBack,
 	}
 	return out
 }

@@ -2,6 +2,7 @@ package rootca
 
 import (
 	"bytes"
+	"crypto/x509"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -79,11 +81,19 @@ func Begin(c *modelv1.Cluster, msg *controlv1.RotateRootRequest, next Next, by s
 		updatePolicy(root.GetRotation(), msg.GetDeadline(), msg.GetOnStraggler(), at)
 		return nil
 	}
+	if slices.ContainsFunc(root.GetCertificates(), func(der []byte) bool { return isReissue(der, next.To.GetCertificate()) }) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "the next root has the key of a root that the swarm trusts, so the nodes cannot tell their certificates apart"),
+			"create the next root with a new key")
+	}
 	r := &modelv1.RootRotation{
 		Id: msg.GetRequestId(), Phase: phaseTrust, From: from, To: next.To, Cross: next.Cross,
 		StartedAt: at, PhaseAt: at, Deadline: at + int64(Deadline), OnStraggler: modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT, By: by,
 	}
+	// Only the start decides that, so that an operator can end the wait for a node without locking out the users.
+	r.KeepsUsers = featurelevel.OfCluster(c) >= featurelevel.Seventh && c.GetCondemnation() == nil &&
+		msg.GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_QUARANTINE
 	if old := root.GetRotation(); old != nil {
+		r.KeepsUsers = r.GetKeepsUsers() && (old.GetKeepsUsers() || old.GetPhase() == phaseBack)
 		r.Dropped, r.StartedAt = old.GetDropped(), old.GetStartedAt()
 		if old.GetPhase() != phaseTrust { // it has signed certificates
 			r.Dropped = append(r.Dropped, old.GetTo().GetCertificate())
@@ -93,6 +103,13 @@ func Begin(c *modelv1.Cluster, msg *controlv1.RotateRootRequest, next Next, by s
 	root.Rotation = r
 	trust(root, root.GetCertificates()[0])
 	return CheckSchedule(c)
+}
+
+// isReissue reports whether a and b, in DER, are different certificates for one key.
+func isReissue(a, b []byte) bool {
+	x, errA := x509.ParseCertificate(a)
+	y, errB := x509.ParseCertificate(b)
+	return errA == nil && errB == nil && !x.Equal(y) && ca.KeyDigest(x) == ca.KeyDigest(y)
 }
 
 // updatePolicy changes the deadline and the policy of a rotation, if they are set. A caller now waits for the rotation, so

@@ -56,7 +56,7 @@ func isDue(c *modelv1.Cluster, now time.Time) bool {
 	return err == nil
 }
 
-// StartScheduled starts a rotation if one is due. It has the default policy, so it waits for every node, user and login. create
+// StartScheduled starts a rotation if one is due. It has the default policy, so it locks nobody out. create
 // returns the next root.
 func StartScheduled(ctx context.Context, db *store.DB, log *slog.Logger, create func(context.Context, *modelv1.Cluster, *controlv1.RotateRootRequest) (Next, error)) error {
 	snap := db.Snapshot()

@@ -232,6 +232,8 @@ type RootView struct {
 	// Log time of the answer.
 	Now     int64  `protobuf:"varint,4,opt,name=now,proto3" json:"now,omitempty"`
 	Cluster []byte `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// An external CA has the key of the root that signs, so the swarm cannot rotate it by itself.
+	External bool `protobuf:"varint,6,opt,name=external,proto3" json:"external,omitempty"`
 	// The recovery from compromised managers in progress, and the result of the last one.
 	// Absent: there is none.
 	Condemnation  *v1.Condemnation    `protobuf:"bytes,30,opt,name=condemnation,proto3" json:"condemnation,omitempty"`
@@ -303,6 +305,13 @@ func (x *RootView) GetCluster() []byte {
 		return x.Cluster
 	}
 	return nil
+}
+
+func (x *RootView) GetExternal() bool {
+	if x != nil {
+		return x.External
+	}
+	return false
 }
 
 func (x *RootView) GetCondemnation() *v1.Condemnation {
@@ -479,8 +488,7 @@ type RotationView struct {
 	Nodes    uint64 `protobuf:"varint,8,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	Trusting uint64 `protobuf:"varint,9,opt,name=trusting,proto3" json:"trusting,omitempty"`
 	Renewed  uint64 `protobuf:"varint,10,opt,name=renewed,proto3" json:"renewed,omitempty"`
-	// Number of users with a valid certificate, and of those whose certificate is signed by
-	// the next root.
+	// Number of users who need a certificate of the next root to keep their access, and of those who have one.
 	Users        uint64 `protobuf:"varint,11,opt,name=users,proto3" json:"users,omitempty"`
 	UsersRenewed uint64 `protobuf:"varint,12,opt,name=users_renewed,json=usersRenewed,proto3" json:"users_renewed,omitempty"`
 	// Nodes and users that have not followed, at most 1000, and the number of all of them.
@@ -488,8 +496,10 @@ type RotationView struct {
 	Behind     uint64              `protobuf:"varint,14,opt,name=behind,proto3" json:"behind,omitempty"`
 	// The rotation waits for the end of idle logins, until a RotateRootRequest joins it.
 	WaitsForLogins bool `protobuf:"varint,15,opt,name=waits_for_logins,json=waitsForLogins,proto3" json:"waits_for_logins,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The certificates of users stay valid after the rotation.
+	KeepsUsers    bool `protobuf:"varint,16,opt,name=keeps_users,json=keepsUsers,proto3" json:"keeps_users,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotationView) Reset() {
@@ -623,6 +633,13 @@ func (x *RotationView) GetBehind() uint64 {
 func (x *RotationView) GetWaitsForLogins() bool {
 	if x != nil {
 		return x.WaitsForLogins
+	}
+	return false
+}
+
+func (x *RotationView) GetKeepsUsers() bool {
+	if x != nil {
+		return x.KeepsUsers
 	}
 	return false
 }
@@ -8077,9 +8094,11 @@ type ListManagersResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Managers *v12.ManagerList       `protobuf:"bytes,1,opt,name=managers,proto3" json:"managers,omitempty"`
 	// DER certificates of the roots that the client must trust from now on.
-	Roots         [][]byte `protobuf:"bytes,2,rep,name=roots,proto3" json:"roots,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Roots [][]byte `protobuf:"bytes,2,rep,name=roots,proto3" json:"roots,omitempty"`
+	// A root rotation is in progress, and the caller's certificate stays valid after it.
+	RotationKeepsCaller bool `protobuf:"varint,3,opt,name=rotation_keeps_caller,json=rotationKeepsCaller,proto3" json:"rotation_keeps_caller,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ListManagersResponse) Reset() {
@@ -8124,6 +8143,13 @@ func (x *ListManagersResponse) GetRoots() [][]byte {
 		return x.Roots
 	}
 	return nil
+}
+
+func (x *ListManagersResponse) GetRotationKeepsCaller() bool {
+	if x != nil {
+		return x.RotationKeepsCaller
+	}
+	return false
 }
 
 type CreateTokenRequest struct {
@@ -8875,7 +8901,9 @@ type GetUnlockKeyResponse struct {
 	Behind []string `protobuf:"bytes,3,rep,name=behind,proto3" json:"behind,omitempty"`
 	// The managers whose daemon has a command that saves the unlock key, and has not saved this key. Managers that are down are
 	// left out, unless their command has failed.
-	Unsaved       []*UnsavedUnlockKey `protobuf:"bytes,4,rep,name=unsaved,proto3" json:"unsaved,omitempty"`
+	Unsaved []*UnsavedUnlockKey `protobuf:"bytes,4,rep,name=unsaved,proto3" json:"unsaved,omitempty"`
+	// The other managers whose unlock command prints a different key. They have no save command, so an operator must store the key.
+	Outdated      []*UnsavedUnlockKey `protobuf:"bytes,5,rep,name=outdated,proto3" json:"outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8934,6 +8962,13 @@ func (x *GetUnlockKeyResponse) GetBehind() []string {
 func (x *GetUnlockKeyResponse) GetUnsaved() []*UnsavedUnlockKey {
 	if x != nil {
 		return x.Unsaved
+	}
+	return nil
+}
+
+func (x *GetUnlockKeyResponse) GetOutdated() []*UnsavedUnlockKey {
+	if x != nil {
+		return x.Outdated
 	}
 	return nil
 }
@@ -10110,13 +10145,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a skep/control/v1/deployment.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a$skep/control/v1/service_status.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
-	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
+	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xe4\x02\n" +
 	"\bRootView\x12\"\n" +
 	"\fcertificates\x18\x01 \x03(\fR\fcertificates\x129\n" +
 	"\brotation\x18\x02 \x01(\v2\x1d.skep.control.v1.RotationViewR\brotation\x122\n" +
 	"\x04last\x18\x03 \x01(\v2\x1e.skep.model.v1.RootRotationEndR\x04last\x12\x10\n" +
 	"\x03now\x18\x04 \x01(\x03R\x03now\x12\x18\n" +
-	"\acluster\x18\x05 \x01(\fR\acluster\x12?\n" +
+	"\acluster\x18\x05 \x01(\fR\acluster\x12\x1a\n" +
+	"\bexternal\x18\x06 \x01(\bR\bexternal\x12?\n" +
 	"\fcondemnation\x18\x1e \x01(\v2\x1b.skep.model.v1.CondemnationR\fcondemnation\x12<\n" +
 	"\tcondemned\x18\x1f \x01(\v2\x1e.skep.model.v1.CondemnationEndR\tcondemned\"\xbc\x01\n" +
 	"\x12CondemnNodeRequest\x12\x1d\n" +
@@ -10129,7 +10165,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13CondemnNodeResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\x12\x16\n" +
 	"\x06joined\x18\x02 \x01(\bR\x06joined\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xfb\x03\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\x9c\x04\n" +
 	"\fRotationView\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x18.skep.model.v1.RootPhaseR\x05phase\x12\x16\n" +
@@ -10149,7 +10185,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"stragglers\x18\r \x03(\v2\x1c.skep.model.v1.RootStragglerR\n" +
 	"stragglers\x12\x16\n" +
 	"\x06behind\x18\x0e \x01(\x04R\x06behind\x12(\n" +
-	"\x10waits_for_logins\x18\x0f \x01(\bR\x0ewaitsForLogins\"\xcd\x02\n" +
+	"\x10waits_for_logins\x18\x0f \x01(\bR\x0ewaitsForLogins\x12\x1f\n" +
+	"\vkeeps_users\x18\x10 \x01(\bR\n" +
+	"keepsUsers\"\xcd\x02\n" +
 	"\x11RotateRootRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12 \n" +
@@ -10708,10 +10746,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x03csr\x18\x02 \x01(\fR\x03csr\"S\n" +
 	"\x1cFetchUserCertificateResponse\x123\n" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\x15\n" +
-	"\x13ListManagersRequest\"a\n" +
+	"\x13ListManagersRequest\"\x95\x01\n" +
 	"\x14ListManagersResponse\x123\n" +
 	"\bmanagers\x18\x01 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x12\x14\n" +
-	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xaa\x03\n" +
+	"\x05roots\x18\x02 \x03(\fR\x05roots\x122\n" +
+	"\x15rotation_keeps_caller\x18\x03 \x01(\bR\x13rotationKeepsCaller\"\xaa\x03\n" +
 	"\x12CreateTokenRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1f\n" +
@@ -10768,13 +10807,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x12RejectNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\x15\n" +
-	"\x13GetUnlockKeyRequest\"\xa2\x01\n" +
+	"\x13GetUnlockKeyRequest\"\xe1\x01\n" +
 	"\x14GetUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06behind\x18\x03 \x03(\tR\x06behind\x12;\n" +
-	"\aunsaved\x18\x04 \x03(\v2!.skep.control.v1.UnsavedUnlockKeyR\aunsaved\"B\n" +
+	"\aunsaved\x18\x04 \x03(\v2!.skep.control.v1.UnsavedUnlockKeyR\aunsaved\x12=\n" +
+	"\boutdated\x18\x05 \x03(\v2!.skep.control.v1.UnsavedUnlockKeyR\boutdated\"B\n" +
 	"\x10UnsavedUnlockKey\x12\x18\n" +
 	"\amanager\x18\x01 \x01(\tR\amanager\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x84\x01\n" +
@@ -11606,271 +11646,272 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	201, // 134: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
 	201, // 135: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	142, // 136: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 137: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	148, // 138: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	150, // 139: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	151, // 140: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	202, // 141: skep.control.v1.AwaitDeploymentResponse.deployment:type_name -> skep.control.v1.DeploymentView
-	104, // 142: skep.control.v1.AwaitDeploymentResponse.services:type_name -> skep.control.v1.WatchServiceStatusResponse
-	155, // 143: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	69,  // 144: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	156, // 145: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 146: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	65,  // 147: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	67,  // 148: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	203, // 149: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	204, // 150: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	192, // 151: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	158, // 152: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 153: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 154: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 155: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 156: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 157: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 158: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 159: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 160: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 161: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 162: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 163: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 164: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 165: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	61,  // 166: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	63,  // 167: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	65,  // 168: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	205, // 169: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	206, // 170: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 171: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	154, // 172: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	207, // 173: skep.control.v1.Control.DeployStack:input_type -> skep.control.v1.DeployStackRequest
-	208, // 174: skep.control.v1.Control.DiffStack:input_type -> skep.control.v1.DiffStackRequest
-	209, // 175: skep.control.v1.Control.RollBackStack:input_type -> skep.control.v1.RollBackStackRequest
-	152, // 176: skep.control.v1.Control.AwaitDeployment:input_type -> skep.control.v1.AwaitDeploymentRequest
-	210, // 177: skep.control.v1.Control.CancelDeployment:input_type -> skep.control.v1.CancelDeploymentRequest
-	211, // 178: skep.control.v1.Control.ListDeployments:input_type -> skep.control.v1.ListDeploymentsRequest
-	212, // 179: skep.control.v1.Control.GetStackHistory:input_type -> skep.control.v1.GetStackHistoryRequest
-	67,  // 180: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	213, // 181: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	214, // 182: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	69,  // 183: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	71,  // 184: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	73,  // 185: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	75,  // 186: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	77,  // 187: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	79,  // 188: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	81,  // 189: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	83,  // 190: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	215, // 191: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	216, // 192: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	85,  // 193: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	217, // 194: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 195: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	218, // 196: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	219, // 197: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	220, // 198: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	221, // 199: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	222, // 200: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	223, // 201: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	224, // 202: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 203: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	225, // 204: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	226, // 205: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	227, // 206: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	228, // 207: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	87,  // 208: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	89,  // 209: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	91,  // 210: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	93,  // 211: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	229, // 212: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	95,  // 213: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	230, // 214: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	231, // 215: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	97,  // 216: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	232, // 217: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	233, // 218: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	234, // 219: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	235, // 220: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	236, // 221: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	100, // 222: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	237, // 223: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	238, // 224: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	239, // 225: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	240, // 226: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	241, // 227: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	242, // 228: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	243, // 229: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	244, // 230: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	102, // 231: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	103, // 232: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
-	245, // 233: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	112, // 234: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	114, // 235: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	116, // 236: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	118, // 237: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	120, // 238: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	122, // 239: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	124, // 240: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	126, // 241: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	128, // 242: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	130, // 243: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	132, // 244: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	134, // 245: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	136, // 246: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	138, // 247: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	106, // 248: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	140, // 249: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	143, // 250: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	145, // 251: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	147, // 252: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 253: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 254: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 255: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 256: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 257: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	246, // 258: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	247, // 259: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	248, // 260: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	249, // 261: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	250, // 262: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	251, // 263: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	252, // 264: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	253, // 265: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	254, // 266: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	255, // 267: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	256, // 268: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	257, // 269: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	258, // 270: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	259, // 271: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	260, // 272: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	261, // 273: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	262, // 274: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 275: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 276: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 277: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 278: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 279: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 280: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 281: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 282: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 283: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 284: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 285: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 286: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	55,  // 287: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	62,  // 288: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	64,  // 289: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	66,  // 290: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	263, // 291: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	264, // 292: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 293: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	157, // 294: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	265, // 295: skep.control.v1.Control.DeployStack:output_type -> skep.control.v1.DeployStackResponse
-	266, // 296: skep.control.v1.Control.DiffStack:output_type -> skep.control.v1.DiffStackResponse
-	267, // 297: skep.control.v1.Control.RollBackStack:output_type -> skep.control.v1.RollBackStackResponse
-	153, // 298: skep.control.v1.Control.AwaitDeployment:output_type -> skep.control.v1.AwaitDeploymentResponse
-	268, // 299: skep.control.v1.Control.CancelDeployment:output_type -> skep.control.v1.CancelDeploymentResponse
-	269, // 300: skep.control.v1.Control.ListDeployments:output_type -> skep.control.v1.ListDeploymentsResponse
-	270, // 301: skep.control.v1.Control.GetStackHistory:output_type -> skep.control.v1.GetStackHistoryResponse
-	68,  // 302: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	271, // 303: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	272, // 304: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	70,  // 305: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	72,  // 306: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	74,  // 307: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	76,  // 308: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	78,  // 309: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	80,  // 310: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	82,  // 311: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	84,  // 312: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	273, // 313: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	274, // 314: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	86,  // 315: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	275, // 316: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 317: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	276, // 318: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	277, // 319: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	278, // 320: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	279, // 321: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	280, // 322: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	281, // 323: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	282, // 324: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 325: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	283, // 326: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	284, // 327: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	285, // 328: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	286, // 329: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	88,  // 330: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	90,  // 331: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	92,  // 332: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	94,  // 333: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	287, // 334: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	96,  // 335: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	288, // 336: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	289, // 337: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	98,  // 338: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	290, // 339: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	291, // 340: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	292, // 341: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	293, // 342: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	294, // 343: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	101, // 344: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	295, // 345: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	296, // 346: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	297, // 347: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	298, // 348: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	299, // 349: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	300, // 350: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	301, // 351: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	302, // 352: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	105, // 353: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	104, // 354: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
-	303, // 355: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	113, // 356: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	115, // 357: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	117, // 358: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	119, // 359: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	121, // 360: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	123, // 361: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	125, // 362: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	127, // 363: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	129, // 364: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	131, // 365: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	133, // 366: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	135, // 367: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	137, // 368: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	139, // 369: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	108, // 370: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	141, // 371: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	144, // 372: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	146, // 373: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	149, // 374: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 375: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 376: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 377: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 378: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 379: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	304, // 380: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	305, // 381: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	306, // 382: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	307, // 383: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	308, // 384: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	309, // 385: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	310, // 386: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	111, // 387: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	311, // 388: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	312, // 389: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	313, // 390: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	314, // 391: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	315, // 392: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	316, // 393: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	317, // 394: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	318, // 395: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	319, // 396: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	275, // [275:397] is the sub-list for method output_type
-	153, // [153:275] is the sub-list for method input_type
-	153, // [153:153] is the sub-list for extension type_name
-	153, // [153:153] is the sub-list for extension extendee
-	0,   // [0:153] is the sub-list for field type_name
+	142, // 137: skep.control.v1.GetUnlockKeyResponse.outdated:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 138: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	148, // 139: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	150, // 140: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	151, // 141: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	202, // 142: skep.control.v1.AwaitDeploymentResponse.deployment:type_name -> skep.control.v1.DeploymentView
+	104, // 143: skep.control.v1.AwaitDeploymentResponse.services:type_name -> skep.control.v1.WatchServiceStatusResponse
+	155, // 144: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	69,  // 145: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	156, // 146: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 147: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	65,  // 148: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	67,  // 149: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	203, // 150: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	204, // 151: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	192, // 152: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	158, // 153: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 154: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 155: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 156: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 157: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 158: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 159: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 160: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 161: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 162: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 163: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 164: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 165: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 166: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	61,  // 167: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	63,  // 168: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	65,  // 169: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	205, // 170: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	206, // 171: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 172: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	154, // 173: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	207, // 174: skep.control.v1.Control.DeployStack:input_type -> skep.control.v1.DeployStackRequest
+	208, // 175: skep.control.v1.Control.DiffStack:input_type -> skep.control.v1.DiffStackRequest
+	209, // 176: skep.control.v1.Control.RollBackStack:input_type -> skep.control.v1.RollBackStackRequest
+	152, // 177: skep.control.v1.Control.AwaitDeployment:input_type -> skep.control.v1.AwaitDeploymentRequest
+	210, // 178: skep.control.v1.Control.CancelDeployment:input_type -> skep.control.v1.CancelDeploymentRequest
+	211, // 179: skep.control.v1.Control.ListDeployments:input_type -> skep.control.v1.ListDeploymentsRequest
+	212, // 180: skep.control.v1.Control.GetStackHistory:input_type -> skep.control.v1.GetStackHistoryRequest
+	67,  // 181: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	213, // 182: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	214, // 183: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	69,  // 184: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	71,  // 185: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	73,  // 186: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	75,  // 187: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	77,  // 188: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	79,  // 189: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	81,  // 190: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	83,  // 191: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	215, // 192: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	216, // 193: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	85,  // 194: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	217, // 195: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 196: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	218, // 197: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	219, // 198: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	220, // 199: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	221, // 200: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	222, // 201: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	223, // 202: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	224, // 203: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 204: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	225, // 205: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	226, // 206: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	227, // 207: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	228, // 208: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	87,  // 209: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	89,  // 210: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	91,  // 211: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	93,  // 212: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	229, // 213: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	95,  // 214: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	230, // 215: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	231, // 216: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	97,  // 217: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	232, // 218: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	233, // 219: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	234, // 220: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	235, // 221: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	236, // 222: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	100, // 223: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	237, // 224: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	238, // 225: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	239, // 226: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	240, // 227: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	241, // 228: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	242, // 229: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	243, // 230: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	244, // 231: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	102, // 232: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	103, // 233: skep.control.v1.Control.WatchServiceStatus:input_type -> skep.control.v1.WatchServiceStatusRequest
+	245, // 234: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	112, // 235: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	114, // 236: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	116, // 237: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	118, // 238: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	120, // 239: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	122, // 240: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	124, // 241: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	126, // 242: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	128, // 243: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	130, // 244: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	132, // 245: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	134, // 246: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	136, // 247: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	138, // 248: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	106, // 249: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	140, // 250: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	143, // 251: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	145, // 252: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	147, // 253: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 254: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 255: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 256: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 257: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 258: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	246, // 259: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	247, // 260: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	248, // 261: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	249, // 262: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	250, // 263: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	251, // 264: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	252, // 265: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	253, // 266: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	254, // 267: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	255, // 268: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	256, // 269: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	257, // 270: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	258, // 271: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	259, // 272: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	260, // 273: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	261, // 274: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	262, // 275: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 276: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 277: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 278: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 279: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 280: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 281: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 282: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 283: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 284: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 285: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 286: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 287: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 288: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	62,  // 289: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	64,  // 290: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	66,  // 291: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	263, // 292: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	264, // 293: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 294: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	157, // 295: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	265, // 296: skep.control.v1.Control.DeployStack:output_type -> skep.control.v1.DeployStackResponse
+	266, // 297: skep.control.v1.Control.DiffStack:output_type -> skep.control.v1.DiffStackResponse
+	267, // 298: skep.control.v1.Control.RollBackStack:output_type -> skep.control.v1.RollBackStackResponse
+	153, // 299: skep.control.v1.Control.AwaitDeployment:output_type -> skep.control.v1.AwaitDeploymentResponse
+	268, // 300: skep.control.v1.Control.CancelDeployment:output_type -> skep.control.v1.CancelDeploymentResponse
+	269, // 301: skep.control.v1.Control.ListDeployments:output_type -> skep.control.v1.ListDeploymentsResponse
+	270, // 302: skep.control.v1.Control.GetStackHistory:output_type -> skep.control.v1.GetStackHistoryResponse
+	68,  // 303: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	271, // 304: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	272, // 305: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	70,  // 306: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	72,  // 307: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	74,  // 308: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	76,  // 309: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	78,  // 310: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	80,  // 311: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	82,  // 312: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	84,  // 313: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	273, // 314: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	274, // 315: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	86,  // 316: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	275, // 317: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 318: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	276, // 319: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	277, // 320: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	278, // 321: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	279, // 322: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	280, // 323: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	281, // 324: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	282, // 325: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 326: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	283, // 327: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	284, // 328: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	285, // 329: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	286, // 330: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	88,  // 331: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	90,  // 332: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	92,  // 333: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	94,  // 334: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	287, // 335: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	96,  // 336: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	288, // 337: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	289, // 338: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	98,  // 339: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	290, // 340: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	291, // 341: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	292, // 342: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	293, // 343: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	294, // 344: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	101, // 345: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	295, // 346: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	296, // 347: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	297, // 348: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	298, // 349: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	299, // 350: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	300, // 351: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	301, // 352: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	302, // 353: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	105, // 354: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	104, // 355: skep.control.v1.Control.WatchServiceStatus:output_type -> skep.control.v1.WatchServiceStatusResponse
+	303, // 356: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	113, // 357: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	115, // 358: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	117, // 359: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	119, // 360: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	121, // 361: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	123, // 362: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	125, // 363: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	127, // 364: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	129, // 365: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	131, // 366: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	133, // 367: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	135, // 368: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	137, // 369: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	139, // 370: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	108, // 371: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	141, // 372: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	144, // 373: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	146, // 374: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	149, // 375: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 376: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 377: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 378: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 379: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 380: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	304, // 381: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	305, // 382: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	306, // 383: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	307, // 384: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	308, // 385: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	309, // 386: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	310, // 387: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	111, // 388: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	311, // 389: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	312, // 390: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	313, // 391: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	314, // 392: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	315, // 393: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	316, // 394: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	317, // 395: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	318, // 396: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	319, // 397: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	276, // [276:398] is the sub-list for method output_type
+	154, // [154:276] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }

@@ -2832,8 +2832,8 @@ type ClusterSpec struct {
 	// Time after which the leader demotes an unreachable manager, in nanoseconds. Only time
 	// under the current leader counts. 0: the leader never demotes it.
 	DeadManagerRemoval int64 `protobuf:"varint,11,opt,name=dead_manager_removal,json=deadManagerRemoval,proto3" json:"dead_manager_removal,omitempty"`
-	// Interval between two rotations of the default join tokens, in nanoseconds. 0: no
-	// rotation.
+	// Interval between two rotations of the default join tokens, in nanoseconds. 0: 24 h, and no rotation below feature
+	// level 7. 100 years or more: no rotation.
 	TokenRotation int64 `protobuf:"varint,12,opt,name=token_rotation,json=tokenRotation,proto3" json:"token_rotation,omitempty"`
 	// The cluster has no default join tokens. Nodes join with tokens that an operator creates.
 	NoStandingTokens bool `protobuf:"varint,13,opt,name=no_standing_tokens,json=noStandingTokens,proto3" json:"no_standing_tokens,omitempty"`
@@ -3211,8 +3211,8 @@ type RootCA struct {
 	External []*ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
 	// State of the external CAs, as last seen by the leader. Only the leader writes it.
 	ExternalHealth []*ExternalHealth `protobuf:"bytes,21,rep,name=external_health,json=externalHealth,proto3" json:"external_health,omitempty"`
-	// The roots before the last rotations, oldest first. They are not trusted: they lead from the root in a login address to
-	// the current one.
+	// The roots before the last rotations, oldest first. They are not trusted: they lead from the root in a login address or in a
+	// context to the current one.
 	Ancestors     []*RootLink `protobuf:"bytes,22,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3331,7 +3331,10 @@ type RootLink struct {
 	// Root certificate, DER.
 	Certificate []byte `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// Certificate of the next root, signed by this one, DER.
-	Cross         []byte `protobuf:"bytes,2,opt,name=cross,proto3" json:"cross,omitempty"`
+	Cross []byte `protobuf:"bytes,2,opt,name=cross,proto3" json:"cross,omitempty"`
+	// The users keep the certificates that this root has signed, because only routine rotations have followed it. Written from feature
+	// level 7.
+	KeepsUsers    bool `protobuf:"varint,3,opt,name=keeps_users,json=keepsUsers,proto3" json:"keeps_users,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3378,6 +3381,13 @@ func (x *RootLink) GetCross() []byte {
 		return x.Cross
 	}
 	return nil
+}
+
+func (x *RootLink) GetKeepsUsers() bool {
+	if x != nil {
+		return x.KeepsUsers
+	}
+	return false
 }
 
 // ExternalCA is a server with the cfssl API that signs certificates for a root.
@@ -3562,8 +3572,11 @@ type RootRotation struct {
 	Spread int64 `protobuf:"varint,12,opt,name=spread,proto3" json:"spread,omitempty"`
 	// The rotation waits for the end of idle logins. The schedule sets it, and each request clears it.
 	WaitsForLogins bool `protobuf:"varint,20,opt,name=waits_for_logins,json=waitsForLogins,proto3" json:"waits_for_logins,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The rotation is a routine one: the certificates of users stay valid after it. That is decided when the rotation starts.
+	// Written from feature level 7.
+	KeepsUsers    bool `protobuf:"varint,21,opt,name=keeps_users,json=keepsUsers,proto3" json:"keeps_users,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RootRotation) Reset() {
@@ -3683,6 +3696,13 @@ func (x *RootRotation) GetSpread() int64 {
 func (x *RootRotation) GetWaitsForLogins() bool {
 	if x != nil {
 		return x.WaitsForLogins
+	}
+	return false
+}
+
+func (x *RootRotation) GetKeepsUsers() bool {
+	if x != nil {
+		return x.KeepsUsers
 	}
 	return false
 }
@@ -9971,10 +9991,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05given\x18\b \x01(\bR\x05given\x125\n" +
 	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12F\n" +
 	"\x0fexternal_health\x18\x15 \x03(\v2\x1d.skep.model.v1.ExternalHealthR\x0eexternalHealth\x125\n" +
-	"\tancestors\x18\x16 \x03(\v2\x17.skep.model.v1.RootLinkR\tancestorsJ\x04\b\t\x10\x14\"B\n" +
+	"\tancestors\x18\x16 \x03(\v2\x17.skep.model.v1.RootLinkR\tancestorsJ\x04\b\t\x10\x14\"c\n" +
 	"\bRootLink\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x14\n" +
-	"\x05cross\x18\x02 \x01(\fR\x05cross\"e\n" +
+	"\x05cross\x18\x02 \x01(\fR\x05cross\x12\x1f\n" +
+	"\vkeeps_users\x18\x03 \x01(\bR\n" +
+	"keepsUsers\"e\n" +
 	"\n" +
 	"ExternalCA\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x14\n" +
@@ -9987,7 +10009,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x03R\x05since\x12\x1f\n" +
 	"\vanswered_at\x18\x05 \x01(\x03R\n" +
-	"answeredAt\"\xc3\x03\n" +
+	"answeredAt\"\xe4\x03\n" +
 	"\fRootRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x18.skep.model.v1.RootPhaseR\x05phase\x12*\n" +
@@ -10003,7 +10025,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	" \x01(\x0e2\x1e.skep.model.v1.StragglerPolicyR\vonStraggler\x12\x0e\n" +
 	"\x02by\x18\v \x01(\tR\x02by\x12\x16\n" +
 	"\x06spread\x18\f \x01(\x03R\x06spread\x12(\n" +
-	"\x10waits_for_logins\x18\x14 \x01(\bR\x0ewaitsForLoginsJ\x04\b\r\x10\x14\"\x9c\x01\n" +
+	"\x10waits_for_logins\x18\x14 \x01(\bR\x0ewaitsForLogins\x12\x1f\n" +
+	"\vkeeps_users\x18\x15 \x01(\bR\n" +
+	"keepsUsersJ\x04\b\r\x10\x14\"\x9c\x01\n" +
 	"\aRootKey\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
