@@ -277,14 +277,12 @@ func (t *trial) replaceDatabaseHost(host string) {
 	}
 }
 
-// rotateRoot begins the rotation that the schedule would begin after a month. It waits for the team's user.
+// rotateRoot begins the rotation that the schedule would begin after a month. The team's user keeps the context.
 func rotateRoot(t *trial) {
 	const root = "ctl swarm ca 2>/dev/null | openssl x509 -noout -fingerprint"
 	before := t.do(root)
 	t.newKeys = true
 	t.do("ctl swarm ca --rotate --detach")
-	t.prints(recoveryLimit, "ctl explain", "shop-dev")
-	t.on(desk, "ctl user renew")
 	t.prints(recoveryLimit, "ctl swarm ca | grep -c 'BEGIN CERTIFICATE'", "1\n")
 	if t.do(root) == before {
 		t.Error("the swarm has its former root")
