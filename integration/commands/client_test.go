@@ -15,7 +15,7 @@ func TestAClientKeepsItsAccessAfterItHasRotatedTheRoot(t *testing.T) {
 		s.Ctl("node promote dev04")
 		s.Ctl("node demote dev02")
 		c := s.Client("alice", modelv1.UserRole_USER_ROLE_ADMIN)
-		if r := c.Run("--context far swarm ca --rotate"); r.Code != 0 || !strings.Contains(r.Err, "user alice: ") {
+		if r := c.Run("--context far swarm ca --rotate --on-straggler quarantine"); r.Code != 0 || !strings.Contains(r.Err, "user alice: ") {
 			s.Fatalf("got %v, want a rotation that has waited for alice", r)
 		}
 		if r := c.Run("--context far node ls"); r.Code != 0 {

@@ -64,6 +64,7 @@ var unfuzzed = map[string]string{
 	"agent/network/plan":                   "reads the names of chains that it has made itself",
 	"agent/network/router":                 "reads its own index from the kernel",
 	"agent/volume":                         "reads its own files, which containers cannot reach",
+	"manager/keys/rootca":                  "parses only roots that ca/issue has created or checked",
 	"ca/issue/cfssltest":                   "used only by tests",
 	"examples/client":                      "passes the arguments and the context file of its user to the standard library",
 	"cli/issuer":                           "passes an admin's file to encoding/pem, and displays keys that the managers have checked",
