@@ -19,7 +19,7 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Usage:     "remove nodes from the swarm",
 		ArgsUsage: "NODE...",
 		Description: "With --force, the command lists the stored secrets that the node has ever received, with the commands that replace them. " +
-			"The audit trail has that list for every removal.\n\n" + keys.CompromisedHelp,
+			"The audit trail has that list for every removal.\n" + keys.CompromisedHelp,
 		Flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "remove the node even if it is not down; with --compromised: make the changes, instead of only listing them"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
