@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
@@ -274,7 +275,14 @@ func (t *changeText) network(a, b *modelv1.Network) {
 	t.addIf(a != nil && b.GetRemoving() && !a.GetRemoving(), "to be removed")
 }
 
-func (t *changeText) file(a, b *modelv1.File) {
+var auditsRemovedVersions = since(featurelevel.Seventh)
+
+func (t *changeText) file(a, b *modelv1.File, now *state) {
+	keepsName := (&Snapshot{state: now}).NamedFile(a.GetKind(), a.GetSpec().GetName()) != nil
+	if b == nil && keepsName && auditsRemovedVersions(now.cluster) { // "removed" alone would read as the end of the secret
+		t.addIf(true, "version %d removed", max(1, a.GetNumber()))
+		return
+	}
 	if t.created(a != nil, b != nil) {
 		return
 	}

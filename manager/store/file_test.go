@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -187,6 +188,23 @@ func TestTheAuditTrailShowsTheRotationOfASecret(t *testing.T) {
 	}
 	if want := "rotation updating; made, version 2; rotation rolling back; version 2 has the name; removed; "; got != want {
 		t.Errorf("trail %q, want %q", got, want)
+	}
+}
+
+func TestTheAuditTrailTellsTheRemovalOfAVersionFromThatOfTheSecret(t *testing.T) {
+	t.Parallel()
+	for level, want := range map[uint32]string{featurelevel.Floor: "removed; removed; ", featurelevel.Seventh: "version 1 removed; removed; "} {
+		s, secret2 := smallAt(t, level), num(952)
+		must(t, s, opSecret(secret1, "key", "hunter2"), opSecret(secret2, "key", "hunter3"), opClaim(ClaimSecretName, "key", secret2))
+		var got string
+		for i, x := range []id.ID{secret1, secret2} {
+			s.ApplyProto(20+uint64(i), 20e9, []*logv1.Transaction{auditedTransaction("RemoveSecret", opDelete(KindSecret, x.Bytes()))})
+			records := trail(t, s)
+			got += records[len(records)-1].Objects[0].Became + "; "
+		}
+		if got != want {
+			t.Errorf("level %d: trail %q, want %q", level, got, want)
+		}
 	}
 }
 

@@ -264,7 +264,7 @@ func fileKind(name string, k modelv1.FileKind) kind {
 		version: func(s *state, key []byte) uint64 { return s.file(key).GetMeta().GetVersion() },
 		describe: func(old, now *state, key []byte) (name string, t changeText) {
 			a, b := old.file(key), now.file(key)
-			t.file(a, b)
+			t.file(a, b, now)
 			return cmp.Or(b.GetSpec().GetName(), a.GetSpec().GetName()), t
 		},
 		encode: func(e *encoder, s *state) {
