@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 
 	"github.com/skep-project/skep/cli/clitest"
@@ -122,6 +124,34 @@ func TestAJobWaitsForANodeThatIsOffAndChangesNothingIfAPartIsImpossible(t *testi
 		s.Want("swarm rotate --deadline 1m", 5, "still waits", "dev04")
 		time.Sleep(10 * time.Minute)
 		shows(s, "swarm ca --format json", `"state":"done"`)
+	})
+}
+
+func TestAJobExitsWithFourIfItsNewCertificateIsMuchShorter(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		c := s.Client("timer", modelv1.UserRole_USER_ROLE_ROTATOR, func(q *controlv1.CreateUserRequest) { q.Ttl = int64(100 * time.Hour) })
+		for u := range s.Snapshot().Users() { // an external CA shortens a certificate in the same way
+			u = proto.CloneOf(u)
+			u.Meta, u.Ttl = nil, int64(8*time.Hour)
+			s.Do(&logv1.Operation{Op: &logv1.Operation_PutUser{PutUser: u}})
+		}
+		check(s.T, c.Run("--context far swarm rotate"), 4, `"rotated":["tokens","root"],"exit_code":4`, "is shorter than the previous one", "ctl user renew --if-due")
+		check(s.T, c.Run("--context far swarm rotate"), 0, `"exit_code":0`)
+	})
+}
+
+func TestAUserWhomARotationHasLockedOutIsNotShownAsValid(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		s.Client("ann", modelv1.UserRole_USER_ROLE_VIEWER)
+		r := s.Want("swarm ca --rotate --on-straggler quarantine --deadline 1m", 4, "user ann", "hint: issue new certificates to users")
+		wantNone(s, r, "join these nodes")
+		s.Client("bob", modelv1.UserRole_USER_ROLE_VIEWER)
+		s.Ctl("swarm ca --rotate")
+		shows(s, "user ls --format {{.Name}}:{{.Expires}}", "ann:locked out\nbob:in ")
+		shows(s, "user inspect --format {{.Certificate.LockedOut}} ann bob", "true\nfalse\n")
+		shows(s, "user inspect --pretty ann", "locked out by a root rotation")
 	})
 }
 

@@ -32,12 +32,44 @@ func TestCompromisedWithoutForcePrintsEffects(t *testing.T) {
 	})
 }
 
+func TestCompromisedWithoutForceShowsTheResultOnlyWhileItStillHolds(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{CA: true, Managers: 5, Nodes: 6}, func(s *clitest.Swarm) {
+		recoverFrom := func(command string) {
+			s.Ctl("node " + command + " --compromised --force --detach")
+			s.Await("the end of the recovery", func() bool { return s.Snapshot().Cluster().GetCondemnation() == nil })
+		}
+		s.Want("node rm --compromised dev99", 1, "dev99", "not found")
+		s.Ctl("secret create key - <a")
+		recoverFrom("rm dev02")
+		check(s.T, s.RunLine("node rm --compromised dev02"), 0, "ctl secret rotate key FILE", "the recovery has ended at 2026-")
+		s.Want("node rm --compromised dev02 dev03", 1, "nothing was changed")
+
+		recoverFrom("demote dev03")
+		check(s.T, s.RunLine("node demote --compromised dev03"), 0, "All keys and tokens that dev03 knew were replaced.")
+		s.Want("node rm --compromised dev03", 1, "nothing was changed")
+		s.Ctl("node promote dev03")
+		s.Ctl("node demote dev03")
+		s.Want("node demote --compromised dev03", 1, "nothing was changed")
+	})
+}
+
+func TestCompromisedShowsTheUnlockKeyAlsoIfANodeIsLeftBehind(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		s.Ctl("swarm update --autolock")
+		s.PowerOff(4)
+		r := s.RunLine("node rm --compromised --force --deadline 1m dev02")
+		check(s.T, r, 4, "    "+s.Ctl("swarm unlock-key -q"), "hint: join these nodes again")
+	})
+}
+
 func TestCompromisedShowsUnlockKeyOnce(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{CA: true, Managers: 5, Nodes: 6}, func(s *clitest.Swarm) {
 		s.Ctl("swarm update --autolock")
 		powerOffFor(s, 6, 10*time.Second)
-		r := s.Want("node rm --compromised --force --deadline 1h dev02 dev03", 0, "compromised managers dev02, dev03: removing them from the managers\n",
+		r := s.Want("node rm --compromised --force --deadline 1h dev02 dev03", 0, "compromised nodes dev02, dev03: ending the access to the keys\n",
 			": replacing the data key\n", ": unlock key replaced, replacing the root\n", "  renewed certificates: 3/4\n", `save a new one with "ctl swarm backup"`)
 		check(s.T, r, 0, "All keys and tokens that dev02, dev03 knew were replaced.\n")
 		if n := strings.Count(r.Out+r.Err, "SKEPKEY-1-"); n != 1 || !strings.Contains(r.Out, "    "+s.Ctl("swarm unlock-key -q")) {

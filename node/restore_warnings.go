@@ -32,7 +32,7 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	}
 	var users []string
 	for u := range snap.Users() {
-		if now.UnixNano() < u.GetCurrent().GetNotAfter() {
+		if now.UnixNano() < u.GetCurrent().GetNotAfter() && !snap.IsLockedOut(u) {
 			users = append(users, fmt.Sprintf("%s (%s)", u.GetName(), rpc.RoleName(u.GetRole())))
 		}
 	}

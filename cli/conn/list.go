@@ -3,6 +3,8 @@ package conn
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -101,12 +103,13 @@ func ListTasks(ctx context.Context, c *Conn, filter *controlv1.Filter, pulls boo
 	return distinct(filter, tasks, func(t *controlv1.TaskView) string { return string(t.GetTask().GetId()) }), last.GetNow(), err
 }
 
-// ListUsers returns all users, and the log time of the answer.
-func ListUsers(ctx context.Context, c *Conn) (users []*modelv1.User, now int64, err error) {
-	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
+// ListUsers returns all pages of users as one answer.
+func ListUsers(ctx context.Context, c *Conn) (*controlv1.ListUsersResponse, error) {
+	all := &controlv1.ListUsersResponse{}
+	_, err := Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListUsers, &controlv1.ListUsersRequest{Page: page})
-	}, func(a *controlv1.ListUsersResponse) { users = append(users, a.GetUsers()...) })
-	return users, last.GetNow(), err
+	}, func(a *controlv1.ListUsersResponse) { proto.Merge(all, a) })
+	return all, err
 }
 
 // ListTokens returns all join tokens, and the log time of the answer.

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -19,6 +20,15 @@ func TokenStatus(t *modelv1.JoinToken, now time.Time) string {
 		return "expired"
 	}
 	return "active"
+}
+
+// LockedOut returns the function that reports whether a root rotation or a recovery has ended the certificate of a user in the list.
+func LockedOut(list *controlv1.ListUsersResponse) func(*modelv1.User) bool {
+	ids := map[string]bool{}
+	for _, x := range list.GetLockedOut() {
+		ids[string(x)] = true
+	}
+	return func(u *modelv1.User) bool { return ids[string(u.GetId())] }
 }
 
 // UserEnd returns when the certificate or the login of a user ends, in Unix nanoseconds.

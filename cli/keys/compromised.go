@@ -11,7 +11,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/rpc"
@@ -26,8 +25,8 @@ const CompromisedHelp = "--compromised is for a manager that an attacker may con
 	"At the end, the command lists the secrets of services that the node could read, with the commands that replace them. " +
 	"For a worker that has never been a manager, it lists only the secrets that the worker has received. " +
 	"The root and the authentication key of an external CA are not replaced, and the exit code is 4 while the node can still use that CA. " +
-	"If the command is interrupted, the managers continue; run it again to follow the progress. " +
-	"Without --force, the command only prints what it would do. The other exit codes are those of \"ctl swarm ca --rotate\"."
+	"If the command is interrupted, the managers continue; run it again without --force to follow the progress or to see the result. " +
+	"For any other node, the command without --force only prints what it would do. The other exit codes are those of \"ctl swarm ca --rotate\"."
 
 // NewBackupText follows each replacement of the root.
 const NewBackupText = `earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`
@@ -102,7 +101,7 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	}
 	r := newRecovery(api, cc, before, v)
 	p := newProgressView(api, r, cc.json, cc.quiet)
-	if cc.detach {
+	if cc.detach && v.GetCondemnation() != nil {
 		return p.detach(v)
 	}
 	api.Background(cc.followCommand())
@@ -114,8 +113,8 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	if at := rpc.RefusalOf(err).GetNotManager(); at != nil {
 		return iostreams.WithHint(fmt.Errorf("this node is no longer a manager and cannot show the progress: %w", err), fmt.Sprintf(`run "%s" %s`, cc.followCommand(), rpc.OnManager(at.GetAddresses())))
 	}
-	if err == nil {
-		err = r.showUnlockKey(ctx, p.last, limit)
+	if err == nil || iostreams.Code(err) == iostreams.ExitPartial {
+		err = cmp.Or(r.showUnlockKey(ctx, p.last, limit), err)
 	}
 	if code := iostreams.Code(err); err != nil && code != iostreams.ExitPartial && code != iostreams.ExitDeadline {
 		return err
@@ -156,8 +155,11 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 		return nil, nil, err
 	}
 	if !cc.force {
-		if err := cc.checkConfirmed(ctx, api, cluster); err != nil {
-			return nil, nil, err
+		if v, err = cc.checkUnconfirmed(ctx, api, cluster); v != nil || err != nil {
+			if v != nil && !cc.json && !cc.quiet {
+				api.Streams().Info("the recovery has ended at %s; this is its result, and --force would start another one", time.Unix(0, v.GetCondemned().GetEndedAt()).UTC().Format(time.RFC3339))
+			}
+			return cluster.GetCluster(), v, err
 		}
 	}
 	if err := cc.confirmPrefixes(ctx, api); err != nil {
@@ -194,109 +196,6 @@ func (cc *compromisedCommand) confirmPrefixes(ctx context.Context, api *conn.Con
 		}
 	}
 	return nil
-}
-
-// checkConfirmed returns nil if everything requested is already in progress. Otherwise it
-// returns an error that describes the effects of the command.
-func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn, cluster *controlv1.GetClusterResponse) error {
-	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{})
-	if err != nil {
-		return err
-	}
-	fresh := false
-	for _, ref := range cc.refs {
-		fresh = fresh || !listed(resp.GetRoot().GetCondemnation(), ref)
-	}
-	if !fresh {
-		return nil
-	}
-	nodes, _, err := conn.ListNodes(ctx, api, nil)
-	if err != nil {
-		return err
-	}
-	effects := cc.effects(cluster, nodes)
-	if who, _ := api.Context(); who != nil && who.Login != nil {
-		effects += "; all logins would end, also yours, and only root on a manager or an admin with a context file could see their new address"
-	}
-	return iostreams.WithHint(errors.New(effects), "to confirm, run: "+cc.command+" --force "+cc.policyFlags()+strings.Join(cc.refs, " "))
-}
-
-// policyFlags returns the flags for the deadline and the policy that the command has, each followed by a space.
-func (cc *compromisedCommand) policyFlags() (flags string) {
-	if d := time.Duration(cc.ask.GetDeadline()); d != 0 {
-		flags = "--deadline " + d.String() + " "
-	}
-	if cc.ask.GetOnStraggler() == modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
-		flags += "--on-straggler wait "
-	}
-	return flags
-}
-
-// listed reports whether ref names a node that is already declared compromised.
-func listed(c *modelv1.Condemnation, ref string) bool {
-	for _, n := range c.GetNodes() {
-		if id := formatter.ID(n.GetNode()); ref == n.GetName() || ref == id || len(ref) >= 12 && strings.HasPrefix(id, ref) {
-			return true
-		}
-	}
-	return false
-}
-
-// effects describes the effects of the command.
-func (cc *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*controlv1.NodeView) string {
-	what := "made a worker"
-	if cc.ask.GetRemove() {
-		what = "removed from the swarm"
-	}
-	keys := "the data key and the root would be replaced"
-	if c.GetCluster().GetSpec().GetAutolock() {
-		keys = "the data key, the unlock key and the root would be replaced"
-	}
-	b := &strings.Builder{}
-	tokens := "the default join tokens"
-	if n := c.GetActiveTokens(); n > 0 {
-		tokens += " and " + formatter.Count(uint64(n), "other token")
-	}
-	if root := c.GetCluster().GetRoot(); keepsRoot(root) && (root.GetRotation() == nil || len(root.GetRotation().GetFrom().GetExternal()) > 0) {
-		keys = "the data key"
-		if c.GetCluster().GetSpec().GetAutolock() {
-			keys += " and the unlock key"
-		}
-		return fmt.Sprintf("nothing was changed. %s would be %s; %s would be revoked; %s would be replaced; "+
-			"users with a certificate of an earlier root would lose access at once, except you; the root and the authentication key of the external CA would not be replaced, and a manager can get any certificate until you change that key",
-			strings.Join(cc.refs, ", "), what, tokens, keys)
-	}
-	fmt.Fprintf(b, "nothing was changed. %s would be %s; %s would be revoked, without new ones until the root is replaced; %s; ",
-		strings.Join(cc.refs, ", "), what, tokens, keys)
-	deadline := "10m0s"
-	if d := time.Duration(cc.ask.GetDeadline()); d != 0 {
-		deadline = d.String()
-	}
-	if cc.ask.GetOnStraggler() == modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
-		fmt.Fprintf(b, "the previous root would stay trusted until every node and user has renewed its certificate, with a deadline of %s", deadline)
-	} else {
-		fmt.Fprintf(b, "nodes and users that do not renew their certificates within %s after that would lose access", deadline)
-	}
-	var down []string
-	for _, n := range nodes {
-		if n.GetNode().GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY && !cc.names(n.GetNode()) {
-			down = append(down, n.GetNode().GetDescription().GetHostname())
-		}
-	}
-	if len(down) > 0 {
-		fmt.Fprintf(b, "; currently not connected: %s", strings.Join(down[:min(maxShown, len(down))], ", "))
-	}
-	return b.String()
-}
-
-// names reports whether the command line names a node.
-func (cc *compromisedCommand) names(n *modelv1.Node) bool {
-	for _, ref := range cc.refs {
-		if ref == n.GetSpec().GetName() || ref == n.GetDescription().GetHostname() || strings.HasPrefix(formatter.ID(n.GetId()), ref) {
-			return true
-		}
-	}
-	return false
 }
 
 // ParseStragglerPolicy parses the value of --on-straggler.

@@ -111,12 +111,12 @@ func (l compromisedLine) rotation() *caLine { return l.Rotation }
 
 // frame formats the progress for a screen.
 func (l compromisedLine) frame() []progress.Line {
-	noun, pronoun := "manager", "it"
+	noun := "node"
 	if len(l.Nodes) > 1 {
-		noun, pronoun = "managers", "them"
+		noun = "nodes"
 	}
 	head := map[string]string{
-		"out":      "removing " + pronoun + " from the managers",
+		"out":      "ending the access to the keys",
 		"data-key": "replacing the data key",
 		"root":     "replacing the root",
 	}[l.Step]
@@ -185,7 +185,7 @@ func (r *recovery) result(v *controlv1.RootView) error {
 		if len(l.ExposedCAs) > 0 {
 			outcome = l.exposedText() + ", and"
 		}
-		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
+		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint(l.Stragglers),
 			Err: fmt.Errorf("%s these nodes or users have not renewed (%d): %s%s", outcome, l.Behind, caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names(), unlockKeyNote(l))}
 	}
 	if r.order.json || r.order.quiet {

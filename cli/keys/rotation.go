@@ -92,8 +92,15 @@ func (rot *Rotation) check(v *controlv1.RootView) error {
 	return iostreams.WithHint(errors.New("the rotation has ended, and its result is no longer stored because another rotation followed"), "show the current root with: ctl swarm ca")
 }
 
-// leftBehindHint describes what to do with nodes and users that did not renew.
-const leftBehindHint = `join these nodes again ("ctl swarm leave --force", then "ctl swarm join"; first "ctl node demote" for a manager), and then remove their old records with "ctl node rm ID"; issue new certificates to users: ctl user renew USER -o FILE`
+// leftBehindHint describes what to do with nodes and users that did not renew. The list has the nodes first, and lacks the
+// users if the caller may not see them.
+func leftBehindHint(stragglers []caStraggler) string {
+	const users = "issue new certificates to users: ctl user renew USER -o FILE"
+	if len(stragglers) == 0 || stragglers[0].Kind != "node" {
+		return users
+	}
+	return `join these nodes again ("ctl swarm leave --force", then "ctl swarm join"; first "ctl node demote" for a manager), and then remove their old records with "ctl node rm ID"; ` + users
+}
 
 func (rot *Rotation) result(v *controlv1.RootView) error {
 	l := newCALine(v)
@@ -101,7 +108,7 @@ func (rot *Rotation) result(v *controlv1.RootView) error {
 	case l.State == "aborted" && !rot.Abort:
 		return iostreams.WithHint(errors.New("the rotation was aborted: the previous root stays in use"), `"ctl events --since 1h" shows when`)
 	case l.Behind > 0:
-		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
+		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint(l.Stragglers),
 			Err: fmt.Errorf("the rotation ended, but these nodes or users have not renewed (%d): %s", l.Behind, l.names())}
 	case rot.Quiet || rot.JSON || rot.Silent:
 		return nil

@@ -61,9 +61,10 @@ type certificate struct {
 	KeySHA256  string
 	NotBefore  *time.Time
 	NotAfter   *time.Time
+	LockedOut  bool `json:",omitempty"` // a root rotation or a recovery has ended the certificate
 }
 
-func newObject(u *modelv1.User) object {
+func newObject(u *modelv1.User, lockedOut bool) object {
 	c := u.GetCurrent()
 	return object{
 		ID: formatter.ID(u.GetId()), Version: version{u.GetMeta().GetVersion()},
@@ -71,7 +72,7 @@ func newObject(u *modelv1.User) object {
 		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()),
 		Secrets: u.GetSecrets(), TTL: time.Duration(u.GetTtl()), Login: newLogin(u.GetLogin()),
 		Certificate: certificate{Generation: c.GetGeneration(), Serial: hex.EncodeToString(c.GetSerial()), KeySHA256: hex.EncodeToString(c.GetKeySha256()),
-			NotBefore: formatter.Time(c.GetNotBefore()), NotAfter: formatter.Time(c.GetNotAfter())},
+			NotBefore: formatter.Time(c.GetNotBefore()), NotAfter: formatter.Time(c.GetNotAfter()), LockedOut: lockedOut},
 	}
 }
 
@@ -80,7 +81,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 		Usage: "show details of users", ArgsUsage: "USER...", Before: needUsers, Pretty: pretty,
 		Get: func(ctx context.Context, api *conn.Conn, ref string) (object, error) {
 			resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetUser, &controlv1.GetUserRequest{Ref: ref})
-			return newObject(resp.GetUser()), err
+			return newObject(resp.GetUser(), resp.GetLockedOut()), err
 		},
 	}.Command(s)
 }
@@ -113,6 +114,9 @@ func pretty(o object) *formatter.Details {
 		det.Field("Serial", o.Certificate.Serial)
 		if o.Certificate.NotAfter != nil {
 			det.Field("Expires", o.Certificate.NotAfter.Format(time.RFC3339))
+		}
+		if o.Certificate.LockedOut {
+			det.Field("State", "locked out by a root rotation or a recovery")
 		}
 	})
 	return d

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/natural"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -36,24 +37,28 @@ func ls(s *iostreams.Streams) *cli.Command {
 		Usage:   "list the users and the logins",
 		Flags:   append(formatter.ListFlags(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			users, now, err := conn.ListUsers(ctx, api)
+			users, err := conn.ListUsers(ctx, api)
 			if err != nil {
 				return err
 			}
-			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows(users, time.Unix(0, now)))
+			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows(users))
 		}),
 	}
 }
 
-func rows(users []*modelv1.User, now time.Time) []formatter.Row {
-	users = slices.Clone(users)
+func rows(list *controlv1.ListUsersResponse) []formatter.Row {
+	users, now, isLockedOut := list.GetUsers(), time.Unix(0, list.GetNow()), formatter.LockedOut(list)
 	slices.SortFunc(users, func(a, b *modelv1.User) int { return natural.Compare(a.GetName(), b.GetName()) })
 	out := make([]formatter.Row, 0, len(users))
 	for _, u := range users {
+		end := expires(formatter.UserEnd(u), now)
+		if isLockedOut(u) {
+			end = "locked out"
+		}
 		out = append(out, formatter.Row{
 			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...),
 			"Created": formatter.FormatDuration(max(0, now.Sub(time.Unix(0, u.GetMeta().GetCreatedAt())))) + " ago",
-			"Expires": expires(formatter.UserEnd(u), now), "Subject": u.GetLogin().GetSubject(),
+			"Expires": end, "Subject": u.GetLogin().GetSubject(),
 		})
 	}
 	return out

@@ -144,8 +144,8 @@ func refuseTokens(c *modelv1.Cluster) error {
 	if condemnation == nil {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "join tokens are disabled: manager %s may be compromised, and a token would pin the root CA whose key it has",
-		compromise.Names(condemnation.GetNodes())), `wait until the root CA is replaced; "ctl swarm ca" shows the progress`)
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "join tokens are disabled: node %s may be compromised, and the keys that it knew are still being replaced",
+		compromise.Names(condemnation.GetNodes())), `wait until they are replaced; "ctl swarm ca" shows the progress`)
 }
 
 // checkPromotion returns an error if the node may be compromised.
@@ -166,7 +166,7 @@ func refuseAbort(c *modelv1.Cluster) error {
 	if condemnation == nil {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the rotation of the root CA cannot be aborted: manager %s may be compromised, and it has the key of the previous root CA",
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the rotation of the root CA cannot be aborted: node %s may be compromised, so the swarm must not return to the previous root CA",
 		compromise.Names(condemnation.GetNodes())), "follow the rotation with: ctl swarm ca --rotate; --deadline and --on-straggler set when and how it ends")
 }
 

@@ -49,7 +49,7 @@ func TestACompromisedManagerIsDemotedAndJoinTokensAreDisabled(t *testing.T) {
 		},
 		"create": func() error { _, err := w.CreateToken(w.Ctx(), tokenRequest(8)); return err },
 	} {
-		if err := call(); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "manager dev02 may be compromised") {
+		if err := call(); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "node dev02 may be compromised") {
 			t.Errorf("%s a token: got error %v, want FailedPrecondition with the name of the manager", name, err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestACompromisedManagerIsDemotedAndJoinTokensAreDisabled(t *testing.T) {
 	_, err = w.UpdateNode(w.Ctx(), &controlv1.UpdateNodeRequest{RequestId: newRequestID(), Ref: "dev02", Role: manager.Enum()})
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 may be compromised", "ctl swarm ca")
 	_, err = w.AbortRootRotation(w.Ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the rotation of the root CA cannot be aborted: manager dev02 may be compromised", "ctl swarm ca --rotate")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the rotation of the root CA cannot be aborted: node dev02 may be compromised", "ctl swarm ca --rotate")
 	x := id.Of(secret.GetToken().GetId())
 	if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return RevokeToken(tx, x, "because") }); err != nil {
 		t.Fatal(err)

@@ -53,16 +53,22 @@ func (s *Server) ListUsers(_ context.Context, msg *controlv1.ListUsersRequest) (
 	snap := s.snapshot()
 	resp := &controlv1.ListUsersResponse{Now: now(snap)}
 	resp.Users, resp.NextPage = listPage(msg.GetPage(), snap.Users(), func(u *modelv1.User) (*modelv1.User, bool) { return u, true })
+	for _, u := range resp.GetUsers() {
+		if snap.IsLockedOut(u) {
+			resp.LockedOut = append(resp.LockedOut, u.GetId())
+		}
+	}
 	return resp, nil
 }
 
 // GetUser returns one user.
 func (s *Server) GetUser(_ context.Context, msg *controlv1.GetUserRequest) (*controlv1.GetUserResponse, error) {
-	u, err := user(s.snapshot(), msg.GetRef())
+	snap := s.snapshot()
+	u, err := user(snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.GetUserResponse{User: u}, nil
+	return &controlv1.GetUserResponse{User: u, LockedOut: snap.IsLockedOut(u)}, nil
 }
 
 // ListManagers returns the managers to which clients may connect. Agents get the same

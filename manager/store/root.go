@@ -94,6 +94,11 @@ func AcceptsUserIssuer(r *modelv1.RootCA, issuer []byte) bool {
 	return len(issuer) == 0 || UserRoot(r, issuer) != nil
 }
 
+// IsLockedOut reports whether a root rotation or a recovery has ended the current certificate of a user.
+func (s *Snapshot) IsLockedOut(u *modelv1.User) bool {
+	return !AcceptsUserIssuer(s.Cluster().GetRoot(), u.GetCurrent().GetIssuer())
+}
+
 // RootChain returns the roots from the one in the pin of an address to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.
 func RootChain(c *modelv1.Cluster, pin []byte) []*modelv1.RootLink {
 	r := c.GetRoot()

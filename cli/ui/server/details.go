@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/logs"
@@ -126,11 +128,10 @@ func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.
 	}
 	var err error
 	d.Security, err = checkSwarm(ctx, api, req)
+	d.Security.Users = &controlv1.ListUsersResponse{}
 	_, usersErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
 		return api.ListUsers(ctx, &controlv1.ListUsersRequest{Page: page})
-	}, func(resp *controlv1.ListUsersResponse) {
-		d.Security.Users = append(d.Security.Users, resp.GetUsers()...)
-	})
+	}, func(resp *controlv1.ListUsersResponse) { proto.Merge(d.Security.Users, resp) })
 	_, tokensErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListTokensResponse, error) {
 		return api.ListTokens(ctx, &controlv1.ListTokensRequest{Page: page})
 	}, func(resp *controlv1.ListTokensResponse) {

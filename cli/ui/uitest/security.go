@@ -39,7 +39,9 @@ func Weak() *Swarm {
 		{Name: "old-job", Role: modelv1.UserRole_USER_ROLE_OPERATOR, Current: &modelv1.Certificate{NotAfter: Ago(time.Hour)}},
 		{Name: "on-call", Role: modelv1.UserRole_USER_ROLE_ADMIN, Current: &modelv1.Certificate{NotAfter: Ago(-8 * time.Hour)}, Login: &modelv1.Login{EndsAt: Ago(-2 * time.Hour)}},
 		{Name: "dashboard", Role: modelv1.UserRole_USER_ROLE_VIEWER, Current: &modelv1.Certificate{NotAfter: Ago(-20 * time.Hour)}},
+		{Id: ID("laptop"), Name: "laptop", Role: modelv1.UserRole_USER_ROLE_VIEWER, Current: &modelv1.Certificate{NotAfter: Ago(-time.Hour)}},
 	}
+	s.LockedOut = [][]byte{ID("laptop")}
 	s.Tokens = []*modelv1.JoinToken{
 		{Id: ID("rack 7"), Description: "rack 7", Uses: 4, Used: []*modelv1.TokenUse{{}}, ExpiresAt: Ago(-time.Hour)},
 		{Id: ID("rack 6"), Description: "rack 6", Uses: 4, ExpiresAt: Ago(-time.Hour), End: modelv1.TokenEnd_TOKEN_END_REVOKED},
@@ -61,7 +63,9 @@ func (m *Manager) CheckSwarm(ctx context.Context, q *controlv1.CheckSwarmRequest
 
 // ListUsers implements the Control service.
 func (m *Manager) ListUsers(ctx context.Context, _ *controlv1.ListUsersRequest, _ ...grpc.CallOption) (*controlv1.ListUsersResponse, error) {
-	return call(ctx, m, "ListUsers", func(s *Swarm) *controlv1.ListUsersResponse { return &controlv1.ListUsersResponse{Users: s.Accounts} })
+	return call(ctx, m, "ListUsers", func(s *Swarm) *controlv1.ListUsersResponse {
+		return &controlv1.ListUsersResponse{Users: s.Accounts, LockedOut: s.LockedOut}
+	})
 }
 
 // ListTokens implements the Control service.

@@ -49,7 +49,9 @@ type Swarm struct {
 	// Checks, Accounts and Tokens are the answers of CheckSwarm, ListUsers and ListTokens.
 	Checks   []*controlv1.SwarmCheck
 	Accounts []*modelv1.User
-	Tokens   []*modelv1.JoinToken
+	// LockedOut has the ids of some accounts.
+	LockedOut [][]byte
+	Tokens    []*modelv1.JoinToken
 	// Certificates are the answer of ListServiceCertificates.
 	Certificates []*controlv1.ServiceCertificateView
 	// RootRotation is the rotation of the root CA that is in progress, or nil.

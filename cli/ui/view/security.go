@@ -18,7 +18,7 @@ import (
 // SecurityDetails are the answers for the view Security.
 type SecurityDetails struct {
 	Checks []*controlv1.SwarmCheck
-	Users  []*modelv1.User
+	Users  *controlv1.ListUsersResponse
 	Tokens []*modelv1.JoinToken
 	// AdvisoryAt is when the advisory checks ran, or 0 if they have not run yet. AdvisoryIsKept is true if their results are
 	// older than the others.
@@ -141,14 +141,19 @@ func endOf(s *state.Swarm, at int64) string {
 }
 
 // userItems has first the user whose certificate lasts longest.
-func userItems(s *state.Swarm, users []*modelv1.User) (items []item) {
+func userItems(s *state.Swarm, users *controlv1.ListUsersResponse) (items []item) {
+	isLockedOut := formatter.LockedOut(users)
 	longest := func(a, b *modelv1.User) int { return cmp.Compare(formatter.UserEnd(b), formatter.UserEnd(a)) }
-	for _, u := range slices.SortedStableFunc(slices.Values(users), longest) {
+	for _, u := range slices.SortedStableFunc(slices.Values(users.GetUsers()), longest) {
 		kind, end := "key", formatter.UserEnd(u)
 		if u.GetLogin() != nil {
 			kind = "login"
 		}
-		items = append(items, item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...), Users: endOf(s, end), Unused: end <= s.Now})
+		it := item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...), Users: endOf(s, end), Unused: end <= s.Now}
+		if isLockedOut(u) {
+			it.Users, it.Unused = "is locked out", true
+		}
+		items = append(items, it)
 	}
 	return items
 }

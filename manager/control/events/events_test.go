@@ -262,7 +262,7 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 		{"a manager that may be compromised", []*logv1.Operation{putCluster(func(c *modelv1.Cluster) {
 			c.WorkerToken, c.History, c.Spec.Lease, c.Spec.DeadManagerRemoval = nil, []byte("two"), 5e9, 600e9
 			c.Condemnation = &modelv1.Condemnation{Id: []byte{1}, Nodes: []*modelv1.Condemned{{Node: dev02.Bytes(), Name: "dev02"}}, Step: modelv1.CondemnationStep_CONDEMNATION_STEP_OUT}
-		})}, []string{"swarm condemn-start default condemnation=01 node=dev02: manager dev02 may be compromised: the keys and tokens that it had are being replaced"}},
+		})}, []string{"swarm condemn-start default condemnation=01 node=dev02: node dev02 may be compromised: the keys and tokens that it had are being replaced"}},
 		{"the compromised manager is removed", []*logv1.Operation{putCluster(func(c *modelv1.Cluster) {
 			c.WorkerToken, c.History, c.Spec.Lease, c.Spec.DeadManagerRemoval = nil, []byte("two"), 5e9, 600e9
 			c.Condemnation = &modelv1.Condemnation{Id: []byte{1}, Nodes: []*modelv1.Condemned{{Node: dev02.Bytes(), Name: "dev02"}}, Step: modelv1.CondemnationStep_CONDEMNATION_STEP_DATA_KEY}

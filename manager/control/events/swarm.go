@@ -86,7 +86,7 @@ func (eb *eventBuilder) condemnation(was *modelv1.Condemnation, c *modelv1.Clust
 		if x, err := id.FromBytes(n.GetNode()); err == nil {
 			e.Node = x
 		}
-		eb.add(e, "condemn-start", "manager "+n.GetName()+" may be compromised: the keys and tokens that it had are being replaced",
+		eb.add(e, "condemn-start", "node "+n.GetName()+" may be compromised: the keys and tokens that it had are being replaced",
 			map[string]string{"condemnation": hex.EncodeToString(is.GetId()), "node": n.GetName()})
 	case is != nil && was.GetStep() != is.GetStep():
 		eb.add(eb.swarmEntry(), "condemn-step", "", map[string]string{

@@ -83,10 +83,7 @@ func (r *Responder) Step(ctx context.Context) error {
 }
 
 func (r *Responder) endTokens(tx *store.Tx) error {
-	reason := "manager " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised and has the key of the root that the token pins"
-	if rootKeyExternal(tx.Cluster().GetRoot()) {
-		reason = "manager " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised and can get certificates of the root that the token pins"
-	}
+	reason := "node " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised"
 	for _, t := range validTokens(tx.Snapshot, maxRevocations) {
 		if err := r.cfg.Revoke(tx, t, reason); err != nil {
 			return err
@@ -125,7 +122,7 @@ func removeNodes(tx *store.Tx) error {
 			}
 		}
 		c.KeyHolders = rest
-		store.MarkKeysStale(c, "manager "+Names(condemnation.GetNodes())+" may be compromised")
+		store.MarkKeysStale(c, "node "+Names(condemnation.GetNodes())+" may be compromised")
 	}
 	noteKnownAccess(c)
 	condemnation.Step, condemnation.StepAt = stepDataKey, tx.Base().Now().UnixNano()

@@ -233,7 +233,7 @@ func progress(snap *store.Snapshot, now time.Time) count {
 func (c *count) node(g goal, n *modelv1.Node) {
 	c.nodes++
 	switch {
-	case g.trustsRoots(n):
+	case g.trustsRoots(n) || g.reached(n): // a node can connect with its new certificate before it reports the roots
 		c.trusting++
 	case isConnected(n):
 		c.untrusting++

@@ -30,8 +30,12 @@ func CheckSchedule(c *modelv1.Cluster) error {
 	if !given || c.GetSpec().GetRootRotation() == 0 {
 		return nil
 	}
+	change := "ctl swarm ca --rotate"
+	if len(root.GetExternal()) > 0 {
+		change = `ctl swarm ca --rotate --ca-cert FILE --ca-key FILE --cross-cert FILE", and then "` + change
+	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a swarm cannot have both --root-rotation and a root of yours, because the leader creates each next root"),
-		`to use your root: "ctl swarm update --root-rotation off"; to use the schedule, first change to a root of the swarm: "ctl swarm ca --rotate"`)
+		`to use your root: "ctl swarm update --root-rotation off"; to use the schedule, first change to a root of the swarm: "`+change+`"`)
 }
 
 // CheckTokenExpiry returns an error if the schedule of c can end a join token before it expires. A joining node follows only

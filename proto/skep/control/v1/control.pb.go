@@ -7506,6 +7506,8 @@ type ListUsersResponse struct {
 	Users []*v1.User             `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
 	// Log time of the answer.
 	Now int64 `protobuf:"varint,2,opt,name=now,proto3" json:"now,omitempty"`
+	// The ids of the users on this page whose certificates a root rotation or a recovery has ended.
+	LockedOut [][]byte `protobuf:"bytes,3,rep,name=locked_out,json=lockedOut,proto3" json:"locked_out,omitempty"`
 	// As in Page.
 	NextPage      []byte `protobuf:"bytes,10,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7554,6 +7556,13 @@ func (x *ListUsersResponse) GetNow() int64 {
 		return x.Now
 	}
 	return 0
+}
+
+func (x *ListUsersResponse) GetLockedOut() [][]byte {
+	if x != nil {
+		return x.LockedOut
+	}
+	return nil
 }
 
 func (x *ListUsersResponse) GetNextPage() []byte {
@@ -7608,8 +7617,10 @@ func (x *GetUserRequest) GetRef() string {
 }
 
 type GetUserResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	User          *v1.User               `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	User  *v1.User               `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// A root rotation or a recovery has ended the user's certificate.
+	LockedOut     bool `protobuf:"varint,2,opt,name=locked_out,json=lockedOut,proto3" json:"locked_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7649,6 +7660,13 @@ func (x *GetUserResponse) GetUser() *v1.User {
 		return x.User
 	}
 	return nil
+}
+
+func (x *GetUserResponse) GetLockedOut() bool {
+	if x != nil {
+		return x.LockedOut
+	}
+	return false
 }
 
 type RemoveUserRequest struct {
@@ -10711,16 +10729,20 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
 	"\x10ListUsersRequest\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"m\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"\x8c\x01\n" +
 	"\x11ListUsersResponse\x12)\n" +
 	"\x05users\x18\x01 \x03(\v2\x13.skep.model.v1.UserR\x05users\x12\x10\n" +
-	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
+	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1d\n" +
+	"\n" +
+	"locked_out\x18\x03 \x03(\fR\tlockedOut\x12\x1b\n" +
 	"\tnext_page\x18\n" +
 	" \x01(\fR\bnextPage\"\"\n" +
 	"\x0eGetUserRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\":\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\"Y\n" +
 	"\x0fGetUserResponse\x12'\n" +
-	"\x04user\x18\x01 \x01(\v2\x13.skep.model.v1.UserR\x04user\"D\n" +
+	"\x04user\x18\x01 \x01(\v2\x13.skep.model.v1.UserR\x04user\x12\x1d\n" +
+	"\n" +
+	"locked_out\x18\x02 \x01(\bR\tlockedOut\"D\n" +
 	"\x11RemoveUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
