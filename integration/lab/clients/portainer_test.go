@@ -29,11 +29,11 @@ func TestPortainerWorksAsItsGuideSays(t *testing.T) {
 	s.Until("m1", "ctl node ls --format '{{.Status}}'", "Ready\nReady\n")
 
 	const quick = "--detach --stop-grace-period 1s --update-monitor 500ms "
-	s.Must("m1", guideCode(s, "Then create the service", "portainer/portainer-ce:2.23.0="+quick+"alpine sh -c 'exec sleep 1d' portainer"))
+	s.Must("m1", guideCode(s, "Then create the service", "portainer/portainer-ce:lts="+quick+"alpine sh -c 'exec sleep 1d' portainer"))
 	for host := range s.Hosts {
 		s.Must(host, guideCode(s, "so create it on every node"))
 	}
-	s.Must("m1", guideCode(s, "Then start the agent", "portainer/agent:2.23.0="+quick+"alpine sleep 1d"))
+	s.Must("m1", guideCode(s, "Then start the agent", "portainer/agent:lts="+quick+"alpine sleep 1d"))
 	s.Must("m1", "ctl service create --name web --constraint node.hostname==w1 --env GREETING=hello --mount type=volume,source=pages,target=/pages "+quick+
 		"alpine sh -c 'echo home >/pages/index; exec sleep 1d'")
 	s.Until("m1", "ctl service ls --format '{{.Replicas}}' | sort", "1/1\n1/1\n2/2\n")
