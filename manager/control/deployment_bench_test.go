@@ -3,6 +3,7 @@
 package control_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -33,11 +34,13 @@ import (
 type stackShape struct {
 	name                                   string
 	port, volume, config, dependency, team bool
+	// services is the size of the large stack, if it is not 1,000.
+	services int
 }
 
 var stackShapes = []stackShape{
 	{name: "plain"}, {name: "port", port: true}, {name: "volume", volume: true}, {name: "config", config: true},
-	{name: "chain", dependency: true}, {name: "team", team: true},
+	{name: "chain", dependency: true}, {name: "team", team: true, services: 100}, {name: "large-team", team: true},
 }
 
 // stack returns the stack shop. Another release changes all services and configs.
@@ -149,13 +152,14 @@ func (l deployingLeader) cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkDeployStack reports the CPU time for a stack of 1,000 services, and its ratio to the time for 100. The target for the ratio is 12.
-// The stack of a team misses the target, because each admission adds up what the team uses.
+// BenchmarkDeployStack reports the CPU time for a large stack, and its ratio to the time for a tenth of the services. The target for the ratio is 12.
+// A team far above the default limits misses the target, because each admission adds up what the team uses.
 func BenchmarkDeployStack(b *testing.B) {
-	const small, large = 100, 1000
 	deployments := []struct{ name, release string }{{"new", "1"}, {"unchanged", "1"}, {"changed", "2"}}
 	for _, shape := range stackShapes {
 		b.Run(shape.name, func(b *testing.B) {
+			large := cmp.Or(shape.services, 1000)
+			small := large / 10
 			used := map[int][]time.Duration{small: make([]time.Duration, len(deployments)), large: make([]time.Duration, len(deployments))}
 			for b.Loop() {
 				for _, services := range []int{small, large, small} { // the speed of a machine changes

@@ -12,7 +12,10 @@ import (
 
 func fileOrders() []order[*modelv1.File] {
 	return []order[*modelv1.File]{
-		{less: func(a, b *modelv1.File) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 }},
+		{
+			less: func(a, b *modelv1.File) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 },
+			rank: func(f *modelv1.File) uint64 { return rankOf(f.GetId()) },
+		},
 		{less: func(a, b *modelv1.File) bool {
 			return cmp.Or(cmp.Compare(a.GetKind(), b.GetKind()), bytes.Compare(a.GetId(), b.GetId())) < 0
 		}},
