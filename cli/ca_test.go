@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"encoding/json"
 	"encoding/pem"
 	"os"
@@ -21,6 +22,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 )
 
 func asPEM(certificates ...[]byte) (text string) {
@@ -91,6 +93,18 @@ func TestRotateFollowsProgress(t *testing.T) {
 		})
 		wantNewRoot(s, root, s.RunLine("swarm ca --rotate"))
 	})
+}
+
+func TestAnInterruptedCommandSaysThatTheManagersContinue(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"swarm ca --rotate", "node rm --compromised --force dev02"} {
+		clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+			s.PowerOff(4)
+			ctx, interrupt := context.WithCancel(s.Ctx())
+			time.AfterFunc(time.Minute, interrupt)
+			check(s.T, s.RunIn(ctx, iostreams.Streams{}, strings.Fields(line)...), 1, "", "ctl: interrupted", "hint: the managers continue")
+		})
+	}
 }
 
 func TestARoutineRotationRenewsOnlyAContextThatWasNotJustImported(t *testing.T) {

@@ -38,7 +38,6 @@ func TestCompromisedSaysThatAnExternalCAIsStillExposed(t *testing.T) {
 		}
 		useExternalCA(s, "new key")
 		wantNone(s, s.RunLine("swarm check"), "knows its authentication key")
-		wantNone(s, s.Want("node rm --compromised dev02", 0), "can still")
 		// A worker has never had the key.
 		check(s.T, s.RunLine("node rm --compromised --force dev04"), 0, "All keys and tokens that dev04 knew were replaced.")
 		useExternalCA(s, "")

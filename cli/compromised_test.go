@@ -32,25 +32,34 @@ func TestCompromisedWithoutForcePrintsEffects(t *testing.T) {
 	})
 }
 
-func TestCompromisedWithoutForceShowsTheResultOnlyWhileItStillHolds(t *testing.T) {
+func TestCompromisedWithoutForceSaysThatARecoveryHasEnded(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, withCA, func(s *clitest.Swarm) {
+		s.Want("node rm --compromised dev99", 1, "node dev99 not found")
+		s.Client("ann", modelv1.UserRole_USER_ROLE_VIEWER)
+		s.Want("node demote --compromised --force dev03", 4)
+		s.Want("node demote --compromised dev03", 1, "a recovery from dev03 ended at 2026-", "lost access: user ann: certificate of the previous root\n", "nothing was changed")
+		s.Ctl("node rm --compromised --force dev03")
+		s.Want("node rm --compromised dev03", 1, "a recovery from dev03 ended at 2026-", "node dev03 not found")
+		wantNone(s, s.Want("node rm --compromised dev02", 1), "ended at")
+	})
+}
+
+func TestCompromisedWithoutForceChangesNothingDuringARecovery(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{CA: true, Managers: 5, Nodes: 6}, func(s *clitest.Swarm) {
-		recoverFrom := func(command string) {
-			s.Ctl("node " + command + " --compromised --force --detach")
-			s.Await("the end of the recovery", func() bool { return s.Snapshot().Cluster().GetCondemnation() == nil })
+		s.PowerOff(6)
+		s.Ctl("node demote --compromised --force --detach dev03")
+		s.Ctl("node rm --compromised --force --detach dev02")
+		s.Await("the removal", func() bool { return s.Snapshot().Node(swarmtest.Num(2)) == nil })
+		s.Ctl("node rm --compromised --detach dev02")
+		s.Want("node rm --compromised --detach dev03", 1, "nothing was changed")
+		s.Want("node demote --compromised --detach --deadline 1m dev03", 1, "nothing was changed", "--force --deadline 1m0s dev03")
+		s.Describe(4, func(d *modelv1.NodeDescription) { d.Hostname = "dev02" })
+		s.Want("node rm --compromised --detach dev02", 1, "nothing was changed")
+		if q := clitest.Requests[*controlv1.CondemnNodeRequest](s); len(q) != 2 {
+			s.Errorf("got the requests %v, want only the two with --force", q)
 		}
-		s.Want("node rm --compromised dev99", 1, "dev99", "not found")
-		s.Ctl("secret create key - <a")
-		recoverFrom("rm dev02")
-		check(s.T, s.RunLine("node rm --compromised dev02"), 0, "ctl secret rotate key FILE", "the recovery has ended at 2026-")
-		s.Want("node rm --compromised dev02 dev03", 1, "nothing was changed")
-
-		recoverFrom("demote dev03")
-		check(s.T, s.RunLine("node demote --compromised dev03"), 0, "All keys and tokens that dev03 knew were replaced.")
-		s.Want("node rm --compromised dev03", 1, "nothing was changed")
-		s.Ctl("node promote dev03")
-		s.Ctl("node demote dev03")
-		s.Want("node demote --compromised dev03", 1, "nothing was changed")
 	})
 }
 

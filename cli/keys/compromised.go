@@ -25,8 +25,8 @@ const CompromisedHelp = "--compromised is for a manager that an attacker may con
 	"At the end, the command lists the secrets of services that the node could read, with the commands that replace them. " +
 	"For a worker that has never been a manager, it lists only the secrets that the worker has received. " +
 	"The root and the authentication key of an external CA are not replaced, and the exit code is 4 while the node can still use that CA. " +
-	"If the command is interrupted, the managers continue; run it again without --force to follow the progress or to see the result. " +
-	"For any other node, the command without --force only prints what it would do. The other exit codes are those of \"ctl swarm ca --rotate\"."
+	"If the command is interrupted, the managers continue; run it again without --force to follow the progress. " +
+	"Otherwise, the command without --force only prints what it would do. The other exit codes are those of \"ctl swarm ca --rotate\"."
 
 // NewBackupText follows each replacement of the root.
 const NewBackupText = `earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`
@@ -101,10 +101,9 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	}
 	r := newRecovery(api, cc, before, v)
 	p := newProgressView(api, r, cc.json, cc.quiet)
-	if cc.detach && v.GetCondemnation() != nil {
+	if cc.detach {
 		return p.detach(v)
 	}
-	api.Background(cc.followCommand())
 	err = watchRoot(ctx, api, limit, p)
 	if rpc.IsEndedLogin(err) {
 		return iostreams.WithHint(errors.New("all logins have ended, also this one; the managers continue to replace the keys"),
@@ -146,7 +145,7 @@ func (cc *compromisedCommand) followCommand() string {
 	return cc.command + " " + strings.Join(cc.refs, " ")
 }
 
-// order declares each node compromised. It also returns the cluster before that. limit is the timeout.
+// order declares each node compromised, if the command has --force. It also returns the cluster before that. limit is the timeout.
 func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (before *modelv1.Cluster, v *controlv1.RootView, err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
@@ -155,12 +154,8 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 		return nil, nil, err
 	}
 	if !cc.force {
-		if v, err = cc.checkUnconfirmed(ctx, api, cluster); v != nil || err != nil {
-			if v != nil && !cc.json && !cc.quiet {
-				api.Streams().Info("the recovery has ended at %s; this is its result, and --force would start another one", time.Unix(0, v.GetCondemned().GetEndedAt()).UTC().Format(time.RFC3339))
-			}
-			return cluster.GetCluster(), v, err
-		}
+		v, err = cc.findRecovery(ctx, api, cluster)
+		return cluster.GetCluster(), v, err
 	}
 	if err := cc.confirmPrefixes(ctx, api); err != nil {
 		return nil, nil, err

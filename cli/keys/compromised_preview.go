@@ -14,46 +14,58 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checkUnconfirmed handles a command without --force. If a recovery in progress has all the nodes, it returns nothing. If the last
-// recovery has done all that the command asks for, it returns the view with that result. Otherwise the error describes the effects.
-func (cc *compromisedCommand) checkUnconfirmed(ctx context.Context, api *conn.Conn, cluster *controlv1.GetClusterResponse) (ended *controlv1.RootView, err error) {
+// findRecovery handles a command without --force, which changes nothing. It returns the view with the recovery in progress, if that
+// recovery does all that the command asks for. Otherwise the error describes the effects of the command.
+func (cc *compromisedCommand) findRecovery(ctx context.Context, api *conn.Conn, cluster *controlv1.GetClusterResponse) (*controlv1.RootView, error) {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{})
 	if err != nil {
 		return nil, err
 	}
 	v := resp.GetRoot()
+	running, coversAll := v.GetCondemnation().GetNodes(), cc.policyFlags() == ""
+	cc.mentionLastRecovery(api, v)
 	var named []*modelv1.Node
-	isRunning, hasEnded := true, v.GetCondemnation() == nil
 	for _, ref := range cc.refs {
-		if isListed(v.GetCondemnation().GetNodes(), ref) {
-			continue
-		}
 		found, err := conn.Read(ctx, api, controlv1.ControlClient.GetNode, &controlv1.GetNodeRequest{Ref: ref})
-		wasListed := isListed(v.GetCondemned().GetNodes(), ref)
-		if isRemoved := wasListed && errdefs.IsNotFound(err); err != nil && !isRemoved {
+		if errdefs.IsNotFound(err) && isListed(running, ref) {
+			continue
+		} else if err != nil {
 			return nil, err
 		}
 		n := found.GetNode().GetNode()
-		named, isRunning = append(named, n), false
-		hasEnded = hasEnded && wasListed && cc.isSettled(n, v.GetCondemned())
+		named, coversAll = append(named, n), coversAll && slices.ContainsFunc(running, func(entry *modelv1.Condemned) bool {
+			return bytes.Equal(entry.GetNode(), n.GetId()) && (entry.GetRemove() || !cc.ask.GetRemove()) // another node can have the same name
+		})
 	}
-	switch {
-	case isRunning:
-		return nil, nil
-	case hasEnded:
-		return v, nil
+	if !coversAll {
+		return nil, cc.preview(ctx, api, cluster, named)
 	}
-	return nil, cc.preview(ctx, api, cluster, named)
+	return v, nil
 }
 
-// isSettled reports whether the command has nothing to do for a node of the last recovery. n is nil if the node is gone. A node whose
-// record has changed since can have been a manager again.
-func (cc *compromisedCommand) isSettled(n *modelv1.Node, last *modelv1.CondemnationEnd) bool {
-	return n == nil || !cc.ask.GetRemove() && n.GetMeta().GetUpdatedAt() <= last.GetEndedAt()
+// mentionLastRecovery says that a recovery from one of the nodes has ended, so that nobody starts a second one by mistake. It claims
+// nothing about the present, because the node or a node with its name can have been a manager since.
+func (cc *compromisedCommand) mentionLastRecovery(api *conn.Conn, v *controlv1.RootView) {
+	if v.GetCondemnation() != nil || !slices.ContainsFunc(cc.refs, func(ref string) bool { return isListed(v.GetCondemned().GetNodes(), ref) }) {
+		return
+	}
+	l, lost := newCompromisedLine(v), ""
+	if l.Behind > 0 {
+		lost = "; at that time, these nodes or users lost access: " + caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names()
+	}
+	api.Streams().Info("a recovery from %s ended at %s%s", l.nodeNames(), time.Unix(0, v.GetCondemned().GetEndedAt()).UTC().Format(time.RFC3339), lost)
+}
+
+// isListed reports whether ref names one of the compromised nodes.
+func isListed(nodes []*modelv1.Condemned, ref string) bool {
+	return slices.ContainsFunc(nodes, func(n *modelv1.Condemned) bool {
+		return ref == n.GetName() || len(ref) >= id.ShortDigits && strings.HasPrefix(formatter.ID(n.GetNode()), ref)
+	})
 }
 
 // preview returns the error that describes the effects of the command on the named nodes.
@@ -80,14 +92,6 @@ func (cc *compromisedCommand) policyFlags() (flags string) {
 		flags += "--on-straggler wait "
 	}
 	return flags
-}
-
-// isListed reports whether ref names one of the compromised nodes.
-func isListed(nodes []*modelv1.Condemned, ref string) bool {
-	return slices.ContainsFunc(nodes, func(n *modelv1.Condemned) bool {
-		id := formatter.ID(n.GetNode())
-		return ref == n.GetName() || ref == id || len(ref) >= 12 && strings.HasPrefix(id, ref)
-	})
 }
 
 // effects describes the effects of the command. others are the nodes that it does not name.

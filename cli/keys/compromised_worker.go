@@ -47,7 +47,8 @@ func ShowExposure(ctx context.Context, api *conn.Conn, node string, e *modelv1.N
 	}
 	if e.GetWasManager() {
 		s.Warn(node + " has been a manager; if it may be compromised and was not demoted with --compromised, " +
-			"also rotate the unlock key, the join tokens, and the root or the authentication key of the external CA")
+			`replace the root with "ctl swarm ca --rotate --replace --on-straggler quarantine --deadline 10m" (with an external CA, its authentication key), ` +
+			`and then the unlock key with "ctl swarm unlock-key --rotate", and all join tokens`)
 	}
 	if len(e.GetSecrets()) == 0 {
 		return

@@ -172,7 +172,7 @@ func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *prog
 		}
 		switch {
 		case outer.Err() != nil:
-			return outer.Err()
+			return iostreams.WithHint(outer.Err(), `the managers continue; "ctl swarm ca" shows the progress`)
 		case errors.Is(context.Cause(ctx), errOverdue):
 			return x.finish(errOverdue)
 		case errors.Is(context.Cause(ctx), errNoAnswer):

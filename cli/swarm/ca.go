@@ -231,7 +231,6 @@ func (c *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, lim
 	if c.detach {
 		return r.Detach(v)
 	}
-	api.Background("ctl swarm ca")
 	err = r.Follow(ctx, v, limit)
 	if ended := err == nil || iostreams.Code(err) == iostreams.ExitPartial; ended && c.rotate != nil && !c.quiet && !c.json {
 		api.Streams().Info(keys.NewBackupText)

@@ -96,9 +96,6 @@ func View(c *modelv1.Cluster, v *controlv1.RootView) *controlv1.RootView {
 	}
 	if x := v.GetCondemned(); x != nil {
 		x.KnownAccess = nil
-		if len(x.GetExposedCas()) > 0 { // a key can have changed since
-			x.ExposedCas = ExposedCAs(c)
-		}
 	}
 	return v
 }

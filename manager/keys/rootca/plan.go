@@ -78,6 +78,11 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 		}
 		root.Certificates = root.GetCertificates()[:1]
 		root.Trust++
+		for _, s := range c.stragglers {
+			if len(s.GetUser()) > 0 { // the user cannot renew any more
+				s.Reason = "certificate of the previous root"
+			}
+		}
 		root.Last = &modelv1.RootRotationEnd{Id: r.GetId(), Outcome: outcome, StartedAt: r.GetStartedAt(), EndedAt: now.UnixNano(),
 			Stragglers: c.stragglers, LeftBehind: c.behind,
 			Nodes: c.nodes, Trusting: c.trusting, Renewed: c.renewed, Users: c.users, UsersRenewed: c.usersRenewed}
