@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"strings"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/audit"
@@ -225,7 +226,10 @@ func taskOrders() []order[*Task] {
 
 func claimOrders() []order[*modelv1.Claim] {
 	byKey := func(a, b *modelv1.Claim) int {
-		return cmp.Or(cmp.Compare(a.GetKind(), b.GetKind()), cmp.Compare(a.GetKey(), b.GetKey()))
+		if a.GetKind() != b.GetKind() {
+			return strings.Compare(a.GetKind(), b.GetKind())
+		}
+		return strings.Compare(a.GetKey(), b.GetKey())
 	}
 	return []order[*modelv1.Claim]{
 		{less: func(a, b *modelv1.Claim) bool { return byKey(a, b) < 0 }},
