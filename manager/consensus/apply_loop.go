@@ -302,32 +302,29 @@ const (
 // compactTo returns the last index to remove from memory. It keeps the margin before the
 // snapshot, and the entries that a present follower needs next.
 func (r *Runner) compactTo(s *raft.MemoryStorage, index uint64) uint64 {
-	if index <= r.cfg.margin() {
-		return 0
-	}
-	to, bound := index-r.cfg.margin(), marginBytes
+	slowest := index
 	status, _ := r.statusWatch.get()
 	for _, p := range status.Progress {
-		if next := max(p.Match, p.Pending); p.Present && next < to {
-			to, bound = next, heldBytes
+		if p.Present {
+			slowest = min(slowest, max(p.Match, p.Pending))
 		}
 	}
-	first, err := s.FirstIndex()
-	if err != nil {
-		return 0
-	}
-	to = max(to, first-1)
-	size := 0
-	for at := index; at > to; at-- {
+	marginFrom := index - min(index, r.cfg.margin())
+	return min(keptAfter(s, marginFrom, index, marginBytes), keptAfter(s, slowest, index, heldBytes))
+}
+
+// keptAfter returns the lowest index, from or later, after which s has all entries up to last, in at most bytes.
+func keptAfter(s *raft.MemoryStorage, from, last uint64, bytes int) uint64 {
+	for at := last; at > from; at-- {
 		e, err := s.Entries(at, at+1, 1)
-		if err != nil || len(e) == 0 {
-			return to
+		if err != nil || len(e) == 0 { // the entry is already compacted
+			return at
 		}
-		if size += len(e[0].GetData()); size > bound {
+		if bytes -= len(e[0].GetData()); bytes < 0 {
 			return at
 		}
 	}
-	return to
+	return from
 }
 
 // writeState writes an encrypted state file and completes its manifest.

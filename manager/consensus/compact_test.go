@@ -16,16 +16,20 @@ func TestCompactionKeepsTheEntriesOfReachableFollowers(t *testing.T) {
 		name     string
 		follower Progress
 		entry    int // size in bytes
+		margin   uint64
 		want     uint64
 	}{
-		{"the follower is up to date", Progress{Match: 1000, Present: true}, 10, 950},
-		{"the follower is slightly behind", Progress{Match: 960, Present: true}, 10, 950},
-		{"a reachable follower is far behind", Progress{Match: 400, Present: true}, 10, 400},
-		{"an unreachable follower is far behind", Progress{Match: 400}, 10, 950},
-		{"the follower is receiving a snapshot", Progress{Match: 10, Pending: 600, Present: true}, 10, 600},
-		{"the follower needs compacted entries", Progress{Match: 10, Present: true}, 10, 100},
-		{"the entries for the follower exceed the limit", Progress{Match: 400, Present: true}, 1 << 20, 936},
-		{"the margin exceeds the limit", Progress{Match: 1000, Present: true}, 1 << 20, 984},
+		{"the follower is up to date", Progress{Match: 1000, Present: true}, 10, 50, 950},
+		{"the follower is slightly behind", Progress{Match: 960, Present: true}, 10, 50, 950},
+		{"a reachable follower is far behind", Progress{Match: 400, Present: true}, 10, 50, 400},
+		{"an unreachable follower is far behind", Progress{Match: 400}, 10, 50, 950},
+		{"the follower is receiving a snapshot", Progress{Match: 10, Pending: 600, Present: true}, 10, 50, 600},
+		{"the follower needs compacted entries", Progress{Match: 10, Present: true}, 10, 50, 100},
+		{"the entries for the follower exceed the limit", Progress{Match: 400, Present: true}, 1 << 20, 50, 936},
+		{"the margin exceeds the limit", Progress{Match: 1000, Present: true}, 1 << 20, 50, 984},
+		{"a follower within the margin needs more than its limit", Progress{Match: 960, Present: true}, 1 << 20, 50, 960},
+		{"the log is shorter than the margin", Progress{Match: 1000, Present: true}, 10, maxMargin, 100},
+		{"a log that is shorter than the margin exceeds the limit", Progress{Match: 1000, Present: true}, 1 << 20, maxMargin, 984},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -39,7 +43,7 @@ func TestCompactionKeepsTheEntriesOfReachableFollowers(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r := &Runner{cfg: Config{Snapshots: func() Snapshots { return Snapshots{Interval: 100} }}, statusWatch: newStatusWatch()}
+			r := &Runner{cfg: Config{Margin: tt.margin}, statusWatch: newStatusWatch()}
 			r.statusWatch.set(Status{Progress: map[uint64]Progress{1: {Match: 1000, Present: true}, 2: tt.follower}})
 			if got := r.compactTo(s, 1000); got != tt.want {
 				t.Errorf("compactTo = %d, want %d", got, tt.want)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -246,6 +247,21 @@ func TestUnitsAreSplitIntoProposalsAndDroppedByIndex(t *testing.T) {
 }
 
 // TestUnitsWaitsForAllProposals, so that the next plan sees what the others changed.
+func TestAFewLargeUnitsAreSplitIntoProposals(t *testing.T) {
+	t.Parallel()
+	_, db, log := storetest.New()
+	var proposals atomic.Int64
+	log.Before = func([]byte) error { proposals.Add(1); return nil }
+	var units []store.PlannedUnit
+	for range 5 {
+		n := &modelv1.Node{Id: id.New().Bytes(), Spec: &modelv1.NodeSpec{Labels: map[string]string{"a": strings.Repeat("x", 400<<10)}}}
+		units = append(units, store.PlannedUnit{Unit: &logv1.Unit{Operations: []*logv1.Operation{{Op: &logv1.Operation_PutNode{PutNode: n}}}}})
+	}
+	if dropped, _, err := db.Units(t.Context(), units); err != nil || len(dropped) > 0 || proposals.Load() != 3 {
+		t.Errorf("got %d proposals, the dropped units %v and error %v; want 3 of at most 1 MiB", proposals.Load(), dropped, err)
+	}
+}
+
 func TestUnitsWaitsForAllProposals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
