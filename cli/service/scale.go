@@ -8,9 +8,10 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
-	"github.com/skep-project/skep/internal/convergence"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -36,9 +37,6 @@ func scale(s *iostreams.Streams) *cli.Command {
 type scaleTarget struct {
 	ref      string
 	replicas uint64
-
-	id   string
-	goal convergence.Goal
 }
 
 func parseScale(args []string) ([]*scaleTarget, error) {
@@ -57,10 +55,10 @@ func parseScale(args []string) ([]*scaleTarget, error) {
 	return out, nil
 }
 
-// scaleAll changes all services first, and then waits for each.
+// scaleAll changes all services first, and then waits for them together.
 func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*scaleTarget) error {
 	byRef := map[string]*scaleTarget{}
-	var taken []string
+	var scaled []progress.Member
 	refused := conn.Each(ctx, refs(targets, byRef), func(ctx context.Context, ref string) error {
 		w := byRef[ref]
 		v, goal, err := apply(ctx, api, ref, true, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
@@ -73,16 +71,16 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*sc
 		if rollout.Of(v.GetService()).Paused && !goal.Update {
 			api.Streams().Warn("the update of service " + ref + ` stays paused, so added tasks have the former version; "ctl explain ` + ref + `" shows why`)
 		}
-		w.id, w.goal = idOf(v), goal
-		taken = append(taken, ref)
+		scaled = append(scaled, progress.Member{ID: string(v.GetService().GetId()), Name: ref, Goal: goal})
 		return api.Streams().Println("%s scaled to %d", ref, w.replicas)
 	})
-	if c.Bool("detach") {
-		return refused
-	}
 	var err error
-	for _, ref := range taken {
-		err = converge.AndThen(ctx, err, func() error { return converge.Wait(ctx, c, api, byRef[ref].id, ref, byRef[ref].goal) })
+	switch {
+	case c.Bool("detach"), len(scaled) == 0:
+	case len(scaled) == 1:
+		err = converge.Wait(ctx, c, api, formatter.ID([]byte(scaled[0].ID)), scaled[0].Name, scaled[0].Goal)
+	default:
+		err = converge.WaitAll(ctx, c, api, "the services", "ctl service ls", scaled)
 	}
 	return converge.AndThen(ctx, err, func() error { return refused })
 }

@@ -180,7 +180,7 @@ func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest, scale
 	switch r := rollout.Of(was); {
 	case goal.Update:
 	case scales && was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas():
-		goal.Scale = true
+		goal.Scale, goal.Shrinks = true, req.GetSpec().GetReplicated().GetReplicas() < was.GetSpec().GetReplicated().GetReplicas()
 	case r.Paused, r.InProgress:
 		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
 	}

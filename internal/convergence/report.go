@@ -29,6 +29,8 @@ type Goal struct {
 	Update bool
 	// Scale reports that only the number of tasks counts, and never their revision.
 	Scale bool
+	// Shrinks reports that the command has only removed replicas. The time that the other tasks have run then counts as monitored.
+	Shrinks bool
 	// Rollback reports that the user requested a rollback, so that its completion is a
 	// success.
 	Rollback bool

@@ -85,14 +85,14 @@ func (t *Tracker) Observe(state *controlv1.WatchServiceStatusResponse, now time.
 }
 
 // monitoringLeft returns for how long the present state must last. The clock of the manager that answers can be ahead of the leader's.
-// So the age of the tasks counts only for an unchanged service, and with a margin if one of its tasks has failed.
+// So the age of the tasks counts only if the caller has not started any, and with a margin if one of its tasks has failed.
 func (t *Tracker) monitoringLeft() time.Duration {
 	r := &t.report
 	monitor, since := r.Monitor(), r.Status.GetReadySince()
 	switch {
 	case r.Monitored, r.Status.GetState() == servicestatus.Idle, r.Status.GetReason() == servicestatus.NoNode:
 		return 0
-	case !t.Unchanged || since == 0:
+	case !t.Unchanged && !t.Goal.Shrinks, since == 0:
 		return monitor
 	}
 	age := time.Duration(r.State.GetNow() - since)
