@@ -25,8 +25,6 @@ const (
 // A heap is a manager's memory use after a garbage collection.
 type heap struct {
 	LiveBytes uint64 `json:"live_bytes"`
-	Stacks    uint64 `json:"stack_bytes"`
-	Routines  int    `json:"goroutines"`
 }
 
 // daemon runs "ctl daemon" unchanged. It adds a CPU profile and reports the heap on
@@ -92,7 +90,7 @@ func writeHeap(file string) error {
 	runtime.GC() // frees what the first collection finalized
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	data, err := json.Marshal(heap{LiveBytes: m.HeapAlloc, Stacks: m.StackInuse, Routines: runtime.NumGoroutine()})
+	data, err := json.Marshal(heap{LiveBytes: m.HeapAlloc})
 	if err != nil {
 		return err
 	}

@@ -3,12 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/internal/wait"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -48,101 +46,6 @@ func deploy(ctx context.Context, env *environment) error {
 	}
 	env.record("live heap a task", "B", plain, (float64(full.LiveBytes)-float64(idle.LiveBytes))/float64(env.replicas))
 	return env.scaleDown(ctx)
-}
-
-// curve deploys ten times as many tasks at each step, up to the scenario's replicas. It
-// prints the cost per task at each size.
-func curve(ctx context.Context, env *environment) error {
-	idle, err := env.swarm.managers[0].heap(ctx)
-	if err != nil {
-		return err
-	}
-	for _, n := range sizes(env.replicas) {
-		if err := env.point(ctx, n, idle); err != nil {
-			return fmt.Errorf("%d tasks: %w", n, err)
-		}
-	}
-	return nil
-}
-
-// sizes returns up to four sizes, each ten times the previous one. The last is n.
-func sizes(n int) (all []int) {
-	for ; len(all) < 4 && n > 0; n /= 10 {
-		all = append([]int{n}, all...)
-	}
-	return all
-}
-
-// point measures one size. The last size is the scenario's figure.
-func (env *environment) point(ctx context.Context, n int, idle heap) error {
-	before, err := env.swarm.mark()
-	if err != nil {
-		return err
-	}
-	began, services := time.Now(), shares(n)
-	for name, replicas := range services {
-		if _, err := env.create(ctx, name, replicas); err != nil {
-			return err
-		}
-	}
-	for name, replicas := range services {
-		if _, err := env.until(ctx, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(replicas) }); err != nil { //nolint:gosec // not negative
-			return err
-		}
-	}
-	took := time.Since(began)
-	u, err := env.since(before)
-	if err != nil {
-		return err
-	}
-	env.record(fmt.Sprintf("%d tasks running", n), "s", cpu, took.Seconds())
-	env.record(fmt.Sprintf("CPU a task, %d tasks", n), "µs", cpu, float64(u.cpu.Microseconds())/float64(n))
-	if n == env.replicas {
-		h, err := env.swarm.managers[0].heap(ctx)
-		if err != nil {
-			return err
-		}
-		env.record("all running", "s", cpu, took.Seconds())
-		env.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
-		env.record("live heap a task", "B", plain, (float64(h.LiveBytes)-float64(idle.LiveBytes))/float64(n))
-		return nil // no measurement follows that would need an empty swarm
-	}
-	for name := range services {
-		if _, err := env.swarm.control().RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name}); err != nil {
-			return err
-		}
-	}
-	return env.gone(ctx)
-}
-
-// largest is the maximum number of replicas of a service.
-const largest = 100_000
-
-// shares divides n tasks among services and returns the replicas of each.
-func shares(n int) map[string]int {
-	all := make(map[string]int)
-	for ; n > 0; n -= largest {
-		all[fmt.Sprintf("deploy-%d", len(all)+1)] = min(n, largest)
-	}
-	return all
-}
-
-// gone waits until all services are removed, so that they do not affect the next
-// measurement.
-func (env *environment) gone(ctx context.Context) error {
-	for began := time.Now(); ; {
-		asked := time.Now()
-		resp, err := env.swarm.control().ListServices(ctx, &controlv1.ListServicesRequest{})
-		if err != nil {
-			return err
-		}
-		if len(resp.GetServices()) == 0 {
-			return nil
-		}
-		if !wait.Sleep(ctx, rest(began, asked)) {
-			return context.Cause(ctx)
-		}
-	}
 }
 
 // scaleDown scales all services to 0.

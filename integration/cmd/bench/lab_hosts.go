@@ -36,15 +36,6 @@ func startHosts(ctx context.Context, s scenario, o options, res *results, c flee
 	return &environment{scenario: s, hosts: f, book: res, cleanups: []func() error{f.Close}}, nil
 }
 
-// replicas prepares a group of store replicas, for measurements below the API.
-func replicas(ctx context.Context, s scenario, o options, res *results) (*environment, error) {
-	g, err := startGroup(ctx, o, s)
-	if err != nil {
-		return nil, err
-	}
-	return &environment{scenario: s, group: g, book: res, cleanups: []func() error{g.close}}, nil
-}
-
 // A lossMetric is a loss that a scenario repeats, with the name of its figure.
 type lossMetric struct {
 	loss   faults.Loss

@@ -40,14 +40,6 @@ func start(args []string) error {
 	switch {
 	case len(args) > 2 && args[0] == "flood":
 		return serveFlood(args[1], args[2:])
-	case len(args) == 1 && args[0] == "echo":
-		return serveEcho()
-	case len(args) == 2 && args[0] == "router":
-		return serveRouter(args[1])
-	case len(args) == 3 && args[0] == "output":
-		return serveOutput(args[1], args[2])
-	case len(args) == 2 && args[0] == "replica":
-		return serveReplica(args[1])
 	case len(args) == 1 && args[0] == "responder":
 		return serveResponder()
 	}
@@ -98,8 +90,8 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.fill, "fill", "", "measure nothing; update the table in this document, and the .jsonl file beside it, with the figures from standard input, in the JSON format of this program")
 	f.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure")
 	f.StringVar(&o.profiles, "cpuprofile", "", "directory for the managers' CPU profiles")
-	f.StringVar(&o.ctl, "bin", "bin/ctl", "the ctl binary for lab hosts and for client; containerd and runc must be in the same directory")
-	f.StringVar(&o.baseCtl, "base-bin", "", "client, idle-node: the ctl binary of the version to compare with; for idle-node, containerd and runc must be in the same directory")
+	f.StringVar(&o.ctl, "bin", "bin/ctl", "the ctl binary for lab hosts; containerd and runc must be in the same directory")
+	f.StringVar(&o.baseCtl, "base-bin", "", "idle-node: the ctl binary of the version to compare with; containerd and runc must be in the same directory")
 	f.BoolVar(&o.short, "short", false, "run every scenario once with small numbers and without targets, only to test that it works")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -221,14 +213,13 @@ func selectScenarios(o options) ([]scenario, error) {
 }
 
 // wants reports whether to run a scenario: one that is named, or any that fits. The short
-// form omits those that need lab hosts or another version, and includes slow ones. Without root, it also omits those of
-// a router.
+// form omits those that need lab hosts or another version, and includes slow ones.
 func (o options) wants(s scenario, named []string) bool {
 	switch {
 	case len(named) > 0:
 		return slices.Contains(named, s.name)
 	case o.short:
-		return s.kind != labHosts && !s.needsBase && (s.kind != oneRouter || os.Geteuid() == 0)
+		return s.kind != labHosts && !s.needsBase
 	}
 	return !s.slow && (o.managers == 0 || s.managers == o.managers)
 }

@@ -164,7 +164,7 @@ func TestJSONOutputFillsADocument(t *testing.T) {
 // TestSelectScenarios checks that every compared scenario follows its base. The short form runs
 // all scenarios that need neither lab hosts nor another version, at a smaller size and without targets.
 func TestSelectScenarios(t *testing.T) {
-	all, err := selectScenarios(options{only: "deploy-large", runs: 3})
+	all, err := selectScenarios(options{only: "witness", runs: 3})
 	if err != nil || len(all) != 2 || all[0].String() != all[1].base {
 		t.Fatalf("chosen: %v, %v", all, err)
 	}
@@ -192,10 +192,7 @@ func TestSelectScenarios(t *testing.T) {
 	}
 }
 
-func TestSizesGrowTenfold(t *testing.T) {
-	if got := sizes(1_000_000); !slices.Equal(got, []int{1000, 10_000, 100_000, 1_000_000}) {
-		t.Errorf("sizes are %v", got)
-	}
+func TestThreeRunsLoseTheLeaderTwentyTimesAndNameTheMachine(t *testing.T) {
 	if got := paces(options{runs: 3}).trials * 3; got < 20 {
 		t.Errorf("the runs lose the leader %d times, want at least 20", got)
 	}

@@ -60,7 +60,6 @@ type pace struct {
 	ask    time.Duration // how long clients and writers send requests
 	idle   time.Duration // how long an idle swarm is measured
 	settle time.Duration // pause before that measurement
-	view   time.Duration // how long viewers of the web page are measured; it contains their slowest call
 	pull   time.Duration // how long the registry delays a slow image
 	ones   int           // number of services with one task
 	trials int           // number of leader losses
@@ -75,19 +74,16 @@ type pace struct {
 // together lose the leader twenty times.
 func paces(o options) pace {
 	if o.short {
-		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, view: 200 * time.Millisecond, pull: time.Second, ones: 2, trials: 1, hosts: 1,
+		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, pull: time.Second, ones: 2, trials: 1, hosts: 1,
 			outages: min(o.trials, 1), dockerOutages: min(o.dockerTrials, 1), loss: min(o.loss, time.Second), busy: min(o.busy, time.Second)}
 	}
-	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, view: 45 * time.Second, pull: 20 * time.Second,
+	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, pull: 20 * time.Second,
 		ones: 20, trials: (20 + o.runs - 1) / o.runs, hosts: 2, outages: o.trials, dockerOutages: o.dockerTrials, loss: o.loss, busy: o.busy}
 }
 
 // small returns the scenario's short form, which does everything with small numbers.
 func (s scenario) small() scenario {
 	s.agents, s.replicas = min(s.agents, 12), min(s.replicas, 40)
-	if s.base != "" && s.kind != labHosts {
-		s.agents, s.base = min(s.agents+1, 13), "deploy 1m 12 light ×40"
-	}
 	if s.kind == labHosts {
 		s.replicas = min(s.replicas, 4)
 	}
@@ -103,7 +99,6 @@ type environment struct {
 	swarm    *swarm
 	fleet    *fleet
 	hosts    *fleets.Fleet
-	group    *group
 	book     *results
 	dir      string
 	ctl      string // the binary for the processes and lab hosts that a scenario starts itself
@@ -229,7 +224,7 @@ func (env *environment) until(ctx context.Context, ref string, began time.Time, 
 	return untilAt(ctx, env.swarm.control(), ref, began, is)
 }
 
-// serviceTime limits the wait for a service. A million tasks take minutes.
+// serviceTime limits the wait for a service.
 const serviceTime = 20 * time.Minute
 
 func untilAt(ctx context.Context, c controlv1.ControlClient, ref string, began time.Time, is func(*controlv1.ServiceView) bool) (time.Duration, error) {

@@ -16,16 +16,6 @@ var scenarios = []scenario{
 		"all running": none, "live heap a task": none, "scaled to 0": none, agentsCPU: none})},
 	{name: "deploy", managers: 3, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
 		"all running": none, "live heap a task": none, "scaled to 0": none})},
-	{name: "deploy", managers: 1, agents: 1000, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, base: "deploy 1m 100 light ×10000", rows: figures(usedBy("task"), map[string]target{
-		"all running": none, "live heap a task": none, "scaled to 0": none,
-		"all running, against base": none, "manager CPU a task, against base": none})},
-	{name: "deploy-large", managers: 1, agents: 200, replicas: 100_000, kind: lightAgents, setup: managers, measure: deploy, base: "deploy 1m 100 light ×10000", rows: figures(usedBy("task"), map[string]target{
-		"all running": none, "live heap a task": none, "scaled to 0": none,
-		"all running, against base": none, "manager CPU a task, against base": none})},
-	{name: "deploy-million", managers: 1, agents: 10_000, replicas: 1_000_000, kind: lightAgents, setup: managers, slow: true, measure: curve, rows: map[string]target{
-		"all running": none, "manager's peak RSS": none, "live heap a task": none}},
-	{name: "overload", managers: 1, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
-	{name: "overload", managers: 3, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
 		"rolled": none, "reported completed": none})},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: realAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
@@ -38,28 +28,10 @@ var scenarios = []scenario{
 		"created to running": atMost(15), "created to running beside starting tasks": none}},
 	{name: "managers", managers: 1, setup: managers, measure: joinManagers, rows: map[string]target{
 		"second manager: join to vote": atMost(2.5), "third manager: join to vote": atMost(0.5), "three managers": atMost(3)}},
-	{name: "store", managers: 1, setup: replicas, measure: transactions, rows: storeRows()},
-	{name: "store", managers: 3, setup: replicas, measure: transactions, rows: storeRows()},
 	{name: "api", managers: 1, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
 		"services created": none})},
 	{name: "api", managers: 3, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
 		"services created": none})},
-	{name: "join", managers: 1, agents: 100, kind: lightAgents, setup: managers, joinLate: true, measure: joining, rows: figures(usedBy("join"), map[string]target{
-		"all ready": none})},
-	{name: "renew", managers: 1, agents: 1000, kind: lightAgents, setup: managers, joinLate: true, measure: renewing, rows: figures(usedBy("certificate"), map[string]target{
-		"certificates renewed": none})},
-	{name: "idle", managers: 1, agents: 1000, kind: lightAgents, setup: managers, measure: idle, rows: map[string]target{
-		"manager's core": none, "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
-		"heap and stacks an agent": none, "goroutines an agent": none}},
-	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
-		"a poll": none, "managers' core with a poll every 15 s": none}},
-	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},
-	{name: "client", managers: 1, agents: 3, replicas: 3, kind: lightAgents, setup: managers, slow: true, needsBase: true, measure: clientCost, rows: map[string]target{
-		clientCPU: none, otherClientCPU: none, clientAgainstOld: atMost(0.92)}},
-	{name: "identity", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: serviceRenewals, rows: map[string]target{
-		coreOfRenewals: atMost(1), coreAtRest: none, renewalEntries: atMost(0)}},
-	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows(atMost(1))},
-	{name: "page", managers: 1, agents: 240, replicas: 10_000, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows(none)},
 	{name: "failover", managers: 3, agents: 100, kind: lightAgents, setup: managers, measure: failover, rows: map[string]target{
 		"next write": atMost(0.3), "worst next write": atMost(1), "agents ready again": atMost(3), "agents counted again": atMost(3)}},
 	{name: "revoke", managers: 3, agents: 20, kind: lightAgents, setup: managers, joinLate: true, measure: revoke, rows: figures(
@@ -75,10 +47,6 @@ var scenarios = []scenario{
 		effectEverywhere: atMost(50), nodeUpdate: none})},
 	{name: "network", managers: 1, agents: 49, kind: labHosts, setup: forwarders, measure: manyNodes, rows: map[string]target{
 		effectEverywhere: atMost(50), nodeUpdate: none}},
-	{name: "network", managers: 1, agents: 50, kind: lightAgents, setup: managers, measure: nodes, rows: map[string]target{
-		effectEverywhere: atMost(50)}},
-	{name: "network", replicas: 10_000, kind: oneRouter, setup: directory, measure: rules, rows: map[string]target{
-		containerAttached: none, "one of 1000 backends changed": none, "first rules of all services": none, "one backend of all services changed": none}},
 	{name: "dark", managers: 3, agents: 2, kind: labHosts, setup: hosts, measure: dark, rows: map[string]target{
 		leaderDark: atMost(1), worstOf + leaderDark: atMost(2.5),
 		"host dark: replaced": atMost(12), "host goes down: replaced": atMost(2)}},
@@ -88,20 +56,11 @@ var scenarios = []scenario{
 		"host cut off: successor runs": atMost(18)}},
 	{name: "failover-pull", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: failoverWithPull, rows: map[string]target{
 		downToRunning: none, releasedToRunning: none, lossAgainstUpdate: atMost(1.5)}},
-	{name: "balance", managers: 1, agents: 10, replicas: 100, kind: lightAgents, setup: managers, measure: balance, rows: map[string]target{
-		restartedBy + "service balance": atMost(10), restartedBy + "service update --force": none}},
 	{name: "containers", managers: 1, agents: 2, replicas: 100, kind: labHosts, setup: hosts, measure: containers, rows: map[string]target{
 		"all running": none, "containerd's own client": none, "against containerd's own client": atMost(1.3), "scaled to 0": none,
 		oneAmongMany: none, oneAmongMany + ", containerd's own client": none, oneAmongMany + ", against containerd's own client": atMost(1.3)}},
 	{name: "memory", managers: 1, agents: 1, replicas: 50, kind: labHosts, setup: hosts, measure: nodeMemory, rows: map[string]target{
 		managerMemory: none, workerMemory: none, containerMemory: none}},
-	{name: "userns", managers: 1, agents: 2, replicas: 20, kind: labHosts, setup: hosts, measure: userNamespaces, rows: map[string]target{
-		startCPU + "host": none, startCPU + "private": none, privateAgainstHost: atMost(1.25)}},
-	{name: "address-check", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: addressCheck, rows: map[string]target{
-		checkedRequests: none, uncheckedRequests: none, addressCheckCost: atMost(1.05)}},
-	{name: "logs", replicas: 100, setup: directory, measure: containerLogs, rows: map[string]target{
-		"written": none, logWriter + outputCPU: none, jsonFile + outputCPU: none, "a file" + outputCPU: none,
-		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
 	{name: "health", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: healthChecks, rows: map[string]target{
 		commandCPU: none, runtimeCPU: none, probeCPU: none, helperAgainstRuntime: atLeast(15), probeAgainstRuntime: atLeast(30)}},
 	{name: "exec", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: execs, rows: map[string]target{
@@ -118,17 +77,16 @@ var scenarios = []scenario{
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
 	{name: "stack", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: unchangedStack, rows: stackRows()},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
-		others: []string{"stack 3m", "idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
+		others: []string{"stack 3m", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }
 
 // The kinds of agents. Light agents use the complete session protocol and do no work.
 // Real agents are complete, with a runtime that finishes every operation at once. Hosts
-// are daemons on lab hosts. A router is the part of an agent that connects containers.
+// are daemons on lab hosts.
 const (
 	lightAgents = "light"
 	realAgents  = "real"
 	labHosts    = "lab hosts"
-	oneRouter   = "router"
 )
 
 // figures adds a scenario's own rows to the common ones of its measurement.
@@ -151,14 +109,6 @@ func pathRows(paths ...string) map[string]target {
 		rows[p+streamRate], rows[p+streamCPU] = none, none
 	}
 	return rows
-}
-
-func storeRows() map[string]target {
-	return map[string]target{
-		"transactions, 64 writers": none, "p50, 64 writers": none, "p99, 64 writers": none,
-		"transactions, 1 writer": none, "p50, 1 writer": none, "p99, 1 writer": none,
-		"CPU a transaction, 64 writers": none,
-	}
 }
 
 // A setupFunc prepares the environment of a scenario.

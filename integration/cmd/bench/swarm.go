@@ -93,8 +93,7 @@ func (s *swarm) run(ctx context.Context, p *process) error {
 	}
 	defer log.Close()
 	p.cmd = withoutNetAdmin(self, "daemon", "--state-dir", filepath.Join(p.dir, "state"), "--run-dir", filepath.Join(p.dir, "run"),
-		"--hostname", filepath.Base(p.dir), "--containerd", filepath.Join(p.dir, "none.sock"),
-		"--docker-socket", p.dockerSocket()+",role=discovery")
+		"--hostname", filepath.Base(p.dir), "--containerd", filepath.Join(p.dir, "none.sock"))
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	p.cmd.Env = append(os.Environ(), envHeap+"="+filepath.Join(p.dir, "heap"))
 	p.cmd.Env = append(p.cmd.Env, envProfile+"="+p.profile)
