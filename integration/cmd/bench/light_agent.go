@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -29,8 +26,6 @@ type light struct {
 	index    uint64
 	managers *cav1.ManagerList
 	known    map[id.ID]modelv1.TaskState // as last reported
-	// onNetworks receives the network states, if the agent has a router.
-	onNetworks func(state *dispatchv1.NetworkState, index uint64)
 }
 
 // Position returns the highest (history, index) applied.
@@ -62,9 +57,6 @@ func (l *light) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Durat
 	if a.GetComplete() {
 		clear(l.known)
 	}
-	if l.onNetworks != nil && a.GetNetworks() != nil {
-		l.onNetworks(a.GetNetworks(), a.GetIndex())
-	}
 	now := time.Now().UnixNano()
 	for _, assignment := range a.GetPut() {
 		task, err := id.FromBytes(assignment.GetTask())
@@ -88,20 +80,6 @@ func (l *light) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Durat
 		delete(l.known, task)
 	}
 	return nil
-}
-
-// tasks returns those that were assigned.
-func (l *light) tasks() []id.ID {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Collect(maps.Keys(l.known))
-}
-
-// connect lets the agent send its network states to a router.
-func (l *light) connect(router *network.Manager) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.onNetworks = router.SetState
 }
 
 // NextSession returns a new session counter.
