@@ -32,7 +32,7 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	}
 	var users []string
 	for u := range snap.Users() {
-		if now.UnixNano() < u.GetCurrent().GetNotAfter() && !snap.IsLockedOut(u) {
+		if now.UnixNano() < u.GetCurrent().GetNotAfter() && !store.IsLockedOut(snap.Cluster(), u) {
 			users = append(users, fmt.Sprintf("%s (%s)", u.GetName(), rpc.RoleName(u.GetRole())))
 		}
 	}

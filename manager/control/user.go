@@ -54,7 +54,7 @@ func (s *Server) ListUsers(_ context.Context, msg *controlv1.ListUsersRequest) (
 	resp := &controlv1.ListUsersResponse{Now: now(snap)}
 	resp.Users, resp.NextPage = listPage(msg.GetPage(), snap.Users(), func(u *modelv1.User) (*modelv1.User, bool) { return u, true })
 	for _, u := range resp.GetUsers() {
-		if snap.IsLockedOut(u) {
+		if store.IsLockedOut(snap.Cluster(), u) {
 			resp.LockedOut = append(resp.LockedOut, u.GetId())
 		}
 	}
@@ -68,7 +68,7 @@ func (s *Server) GetUser(_ context.Context, msg *controlv1.GetUserRequest) (*con
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.GetUserResponse{User: u, LockedOut: snap.IsLockedOut(u)}, nil
+	return &controlv1.GetUserResponse{User: u, LockedOut: store.IsLockedOut(snap.Cluster(), u)}, nil
 }
 
 // ListManagers returns the managers to which clients may connect. Agents get the same

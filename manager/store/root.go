@@ -95,8 +95,8 @@ func AcceptsUserIssuer(r *modelv1.RootCA, issuer []byte) bool {
 }
 
 // IsLockedOut reports whether a root rotation or a recovery has ended the current certificate of a user.
-func (s *Snapshot) IsLockedOut(u *modelv1.User) bool {
-	return !AcceptsUserIssuer(s.Cluster().GetRoot(), u.GetCurrent().GetIssuer())
+func IsLockedOut(c *modelv1.Cluster, u *modelv1.User) bool {
+	return !AcceptsUserIssuer(c.GetRoot(), u.GetCurrent().GetIssuer())
 }
 
 // RootChain returns the roots from the one in the pin of an address to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.

@@ -62,7 +62,7 @@ func joinTokens(snap *store.Snapshot) weaknesses {
 // longLivedUsers leaves out logins, which an issuer limits, and the role discovery, which reads no setting of a container.
 func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
 	for u := range snap.Users() {
-		if snap.IsLockedOut(u) {
+		if store.IsLockedOut(snap.Cluster(), u) {
 			continue
 		}
 		life := time.Duration(u.GetTtl())
