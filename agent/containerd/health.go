@@ -105,6 +105,7 @@ func (c *controller) Health(ctx context.Context) (exec.Health, error) {
 		}
 		if c.spec.HasTeam() {
 			teamspec.LimitHealthCheck(h.Check)
+			h.MinInterval = teamspec.MinInterval
 		}
 	}
 	return h, nil

@@ -13,6 +13,8 @@ type Health struct {
 	// Check has no empty times, and its test has the type [containerspec.TestCommand]. With a probe, the test has no command.
 	// Check is nil if the container has no check. It must not be changed.
 	Check *modelv1.HealthCheck
+	// MinInterval is the shortest pause between two checks that the owner of the container may cause, or 0.
+	MinInterval time.Duration
 	// StartedAt is the time at which the container was started.
 	StartedAt time.Time
 	State     HealthState

@@ -90,7 +90,7 @@ func TestAHelperThatCannotStartIsTriedRarelyAndLoggedOnce(t *testing.T) {
 	}{
 		{exec.ErrNoHelper, 1, 30, 0},
 		{errors.New("permission denied"), 3, 30, 1},
-		{exec.ErrGone, 30, 0, 0},
+		{exec.ErrGone, 40, 0, 0}, // never healthy, so the first checks are quick
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, eachSecond(), "exit 0")

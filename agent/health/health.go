@@ -4,9 +4,9 @@
 // intervals. Package task calls them while a task starts and while it runs. The runtime stores the
 // state of the check, so the next agent continues where this one stopped.
 //
-// The meaning of the check's values is Docker's, except that a container is also checked outside
-// its start period at the start interval until it is healthy. These additional checks can only
-// succeed: their failures do not count.
+// The meaning of the check's values is Docker's, except that a container is checked more often until it is healthy: at once, and
+// then with growing pauses up to the start interval, also outside its start period. These additional checks can only succeed: their
+// failures do not count.
 //
 // If the action of the check is to withdraw, a container never becomes unhealthy. It is withdrawn instead, and is checked at the start
 // interval until it returns.
@@ -119,6 +119,8 @@ func load(ctx context.Context, c exec.Controller) (exec.Health, error) {
 type monitor struct {
 	check                   *modelv1.HealthCheck
 	interval, startInterval time.Duration
+	shortestPause           time.Duration
+	startedAt               time.Time
 	retries                 int
 	mustBeReachable         bool // see Config
 	// countsFrom is the time from which the next failure counts, until the container is healthy.
@@ -133,23 +135,34 @@ type monitor struct {
 func newMonitor(h exec.Health) *monitor {
 	m := &monitor{
 		check: h.Check, interval: time.Duration(h.Check.GetInterval()), startInterval: time.Duration(h.Check.GetStartInterval()),
-		retries: int(h.Check.GetRetries()), state: h.State,
+		retries: int(h.Check.GetRetries()), state: h.State, shortestPause: max(shortestPause, h.MinInterval),
+		startedAt: time.Now().Add(-max(0, time.Since(h.StartedAt))), // StartedAt is in the future after the clock was set back
 	}
 	grace := time.Duration(h.Check.GetStartPeriod())
 	if grace == 0 {
 		grace = m.interval
 	}
-	// Not StartedAt plus grace: that is far in the future after the clock was set back.
-	m.countsFrom = time.Now().Add(grace - max(0, time.Since(h.StartedAt)))
+	m.countsFrom = m.startedAt.Add(grace)
 	return m
 }
 
-// pause returns the time until the next check.
+// shortestPause is the time between the first checks of a container.
+const shortestPause = 100 * time.Millisecond
+
+// pause returns the time until the next check. For a container that starts, it is a quarter of the container's age, so that the
+// checks add at most that share to the time of a start.
 func (m *monitor) pause() time.Duration {
-	if m.state.Healthy && m.state.Withdrawn == "" {
+	switch {
+	case m.state.Withdrawn != "":
+		return min(m.interval, m.startInterval)
+	case m.state.Healthy:
 		return m.interval
 	}
-	return min(m.interval, m.startInterval)
+	pause := max(time.Since(m.startedAt)/4, m.shortestPause)
+	if left := time.Until(m.countsFrom); left > 0 && left < pause+m.shortestPause { // the check that counts comes on time
+		pause = max(left, m.shortestPause)
+	}
+	return min(m.interval, m.startInterval, pause)
 }
 
 // firstPause returns the time until the first check. It is random for a healthy container, so that

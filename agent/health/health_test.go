@@ -71,17 +71,53 @@ func command(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 
 var discard = Config{Log: slog.New(slog.DiscardHandler)}
 
-func TestContainerIsHealthyAfterFirstSuccess(t *testing.T) {
+func TestAContainerIsHealthySoonAfterItsCheckCanSucceed(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		ready, latest time.Duration
+		mostChecks    int
+	}{
+		{time.Millisecond, 100 * time.Millisecond, 1},
+		{time.Second, 1250 * time.Millisecond, 9},
+		{12 * time.Second, 15 * time.Second, 20},
+		{70 * time.Second, 75 * time.Second, 34},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t, command(&modelv1.HealthCheck{}), "exit 1")
+			began := time.Now()
+			time.AfterFunc(tt.ready, func() { f.set("exit 0") })
+			if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(began); took < tt.ready || took > tt.latest || f.count() > tt.mostChecks {
+				t.Errorf("ready after %v: healthy after %v and %d checks, want at most %v and %d", tt.ready, took, f.count(), tt.latest, tt.mostChecks)
+			}
+		})
+	}
+}
+
+// ofTeam is the controller of a container that a team owns.
+type ofTeam struct{ exec.Controller }
+
+func (c ofTeam) Health(ctx context.Context) (exec.Health, error) {
+	h, err := c.Controller.Health(ctx)
+	h.MinInterval = time.Second
+	return h, err
+}
+
+func TestTheFirstChecksKeepTheMinimumIntervalOfATeam(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, command(&modelv1.HealthCheck{}), "exit 1")
-		began := time.Now()
-		time.AfterFunc(12*time.Second, func() { f.set("exit 0") })
-		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
-			t.Fatal(err)
+		if err := AwaitHealthy(t.Context(), ofTeam{f.agent()}, discard); err == nil {
+			t.Fatal("the container is healthy")
 		}
-		if took := time.Since(began); took != 15*time.Second {
-			t.Errorf("healthy after %v, want 15s: the third check at the default start interval", took)
+		last := time.Duration(0)
+		for _, at := range f.checks {
+			if at-last < time.Second {
+				t.Errorf("checks after %v and %v, want a second between them", last, at)
+			}
+			last = at
 		}
 	})
 }
@@ -199,8 +235,8 @@ func TestCheckThatHangsFails(t *testing.T) {
 		f := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(time.Second), Timeout: int64(3 * time.Second), Retries: 1}), "echo waiting; sleep 1h")
 		began := time.Now()
 		err := AwaitHealthy(t.Context(), f.agent(), discard)
-		if !errors.Is(err, UnhealthyError("unhealthy: the check took longer than 3s: waiting")) || time.Since(began) != 4*time.Second {
-			t.Errorf("%v after %v, want the timeout after 4s", err, time.Since(began))
+		if !errors.Is(err, UnhealthyError("unhealthy: the check took longer than 3s: waiting")) || time.Since(began).Round(time.Second) != 7*time.Second {
+			t.Errorf("%v after %v, want the timeout after 7s, because the first check is early and does not count", err, time.Since(began))
 		}
 	})
 }

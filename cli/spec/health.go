@@ -22,7 +22,7 @@ func healthFlags() []cli.Flag {
 		text("health-timeout", "end a health check after `TIME`; it has then failed (default: 30s)"),
 		text("health-retries", "restart or withdraw the task after `NUMBER` failed health checks in a row (default: 3)"),
 		text("health-start-period", "do not count failed health checks for `TIME` after the start"),
-		text("health-start-interval", "check the health every `TIME` until the container is healthy (default: 5s)"),
+		text("health-start-interval", "check the health at least every `TIME` until the container is healthy (default: 5s)"),
 		&cli.BoolFlag{Name: "no-health-helper", Usage: "start the command of each health check through the container runtime, which costs more CPU time, instead of keeping a helper process in the container"},
 		&cli.BoolFlag{Name: "no-healthcheck", Usage: "do not check the health, even if the image has a health check"},
 	}

@@ -97,7 +97,8 @@ var refusedPlaces = map[protoreflect.Name]place{
 
 // The settings of a team must stay within these bounds.
 const (
-	minInterval    = time.Second
+	// MinInterval is the shortest time between two health checks or restarts.
+	MinInterval    = time.Second
 	maxStopGrace   = 10 * time.Minute
 	maxKeptRuns    = 100
 	maxCompletions = 10_000
@@ -131,7 +132,7 @@ func shown(text string) string {
 }
 
 func (c *Check) restart(r *modelv1.RestartPolicy) {
-	c.require(at("deploy.restart_policy.delay"), r.GetDelay() >= int64(minInterval) || r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_NONE, "a restart delay below %v", minInterval)
+	c.require(at("deploy.restart_policy.delay"), r.GetDelay() >= int64(MinInterval) || r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_NONE, "a restart delay below %v", MinInterval)
 }
 
 func (c *Check) job(j *modelv1.ReplicatedJob) {
@@ -313,7 +314,7 @@ func (c *Check) nameServers(d *modelv1.DNSConfig) {
 
 func (c *Check) health(h *modelv1.HealthCheck) {
 	for _, interval := range []int64{h.GetInterval(), h.GetStartInterval()} {
-		c.require(at("healthcheck"), interval == 0 || interval >= int64(minInterval), "an interval of health checks below %v", minInterval)
+		c.require(at("healthcheck"), interval == 0 || interval >= int64(MinInterval), "an interval of health checks below %v", MinInterval)
 	}
 }
 
