@@ -87,6 +87,8 @@ type serviceSpec struct {
 	Schedule       *schedule `json:",omitempty"`
 	Exclusive      bool      `json:",omitempty"`
 	MinAvailable   *uint64   `json:",omitempty"`
+	// MonitorsEachStep is true if the user has asked for a monitoring time that equals the default.
+	MonitorsEachStep bool `json:",omitempty"`
 }
 
 type serviceMode struct {
@@ -213,6 +215,8 @@ func newSpec(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) serviceSpec {
 		EndpointSpec:   newEndpointSpec(s, t),
 		Schedule:       newSchedule(s.GetSchedule()),
 		Exclusive:      s.GetExclusive(),
+
+		MonitorsEachStep: s.GetMonitorsEachStep(),
 	}
 	if s.GetMinAvailable() > 0 || s.GetMayStopLastTask() {
 		out.MinAvailable = new(s.GetMinAvailable())

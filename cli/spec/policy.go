@@ -18,6 +18,9 @@ func (p *parser) policies(svc *modelv1.ServiceSpec) {
 		return
 	}
 	svc.Update = p.updateConfig("update", svc.Update)
+	if p.any("update-monitor", "update-wait") { // a time of 0 returns to the default
+		svc.MonitorsEachStep = svc.GetUpdate().GetMonitor() != 0
+	}
 	svc.Rollback = p.updateConfig("rollback", svc.Rollback)
 	p.check(svc.GetRollback().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK,
 		"--rollback-failure-action rollback: a rollback cannot be rolled back; want pause or continue")

@@ -70,7 +70,7 @@ func TestCreateReadsEveryFlag(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantSvc := &modelv1.ServiceSpec{
-		Name: "web", Labels: map[string]string{"a": "1", "b": ""}, EndpointMode: modelv1.EndpointMode_ENDPOINT_MODE_DNSRR,
+		Name: "web", Labels: map[string]string{"a": "1", "b": ""}, EndpointMode: modelv1.EndpointMode_ENDPOINT_MODE_DNSRR, MonitorsEachStep: true,
 		Mode:    &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 3}},
 		Restart: &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, Delay: int64(5 * time.Second), MaxAttempts: 3, Window: int64(time.Minute)},
 		Update: &modelv1.UpdateConfig{FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK, Monitor: int64(5 * time.Second),

@@ -106,6 +106,36 @@ func TestTheNextLeaderContinuesADeploymentAndItsCommandSucceeds(t *testing.T) {
 	})
 }
 
+func TestTheDependentsOfANewServiceDoNotWaitForItsMonitoring(t *testing.T) {
+	const chain = `
+services:
+  a: {image: app, environment: {V: %[1]s}%[2]s}
+  b: {image: app, environment: {V: %[1]s}, depends_on: {a: {condition: service_healthy}}}
+  c: {image: app, environment: {V: %[1]s}, depends_on: {b: {condition: service_healthy}}}
+`
+	for name, tt := range map[string]struct {
+		settings    string
+		monitorings int // of the first deployment
+	}{
+		"default settings":    {"", 1},
+		"a bind mount":        {", volumes: ['/srv:/data']", 2},
+		"the time on request": {", deploy: {update_config: {monitor: 5s}}", 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inQuickBubble(t, func(t *testing.T, c *cluster) {
+				ann := c.deployer("ann", c.managers(1, nil))
+				for release, want := range []int{tt.monitorings, 3} { // an update must finish
+					began := time.Now()
+					ann.mustCommand(deployStack, fmt.Sprintf(chain, fmt.Sprint("r", release), tt.settings))
+					if took := time.Since(began); int(took/(5*time.Second)) != want {
+						t.Errorf("deployment %d took %v, want %d monitoring times", release+1, took, want)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestOnlyAnAdminEndsTheDeploymentOfALogin(t *testing.T) {
 	type login struct {
 		m   *host

@@ -124,6 +124,14 @@ func (t *Tracker) StableAt() time.Time { return t.stableAt }
 // IsStable reports whether the service had converged for the monitoring time at the last call of Settle.
 func (t *Tracker) IsStable() bool { return t.isStable }
 
+// IsUp reports whether the service will be stable without a reservation if it stays as it is, and has had no failure since it first was up.
+func (t *Tracker) IsUp() bool {
+	if t.err != nil || t.stableAt.IsZero() || t.hasRelapsed {
+		return false
+	}
+	return t.mismatch == nil && t.report.result() == nil
+}
+
 // IsOpen reports whether the service is not stable yet, but may still converge.
 func (t *Tracker) IsOpen() bool { return t.err == nil && !t.isStable }
 

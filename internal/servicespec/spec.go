@@ -26,7 +26,7 @@ const (
 // DefaultUpdate returns the policy for updates and rollbacks of a service without one. The caller owns it.
 func DefaultUpdate() *modelv1.UpdateConfig {
 	return &modelv1.UpdateConfig{
-		Parallelism: 1, Monitor: int64(5 * time.Second), FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
+		Parallelism: 1, Monitor: int64(defaultMonitor), FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
 	}
 }
 
@@ -109,6 +109,7 @@ func (f *findings) policies(s *modelv1.ServiceSpec) {
 	f.Check(s.GetSchedule() == nil, "schedule: only a job runs at certain times; use mode replicated-job or global-job")
 	s.Restart = f.restart(s.GetRestart())
 	s.Update = f.updateConfig("update", s.GetUpdate())
+	s.MonitorsEachStep = s.GetMonitorsEachStep() && s.GetUpdate().GetMonitor() == int64(defaultMonitor)
 	s.Rollback = f.updateConfig("rollback", s.GetRollback())
 	f.Check(s.GetRollback().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK,
 		"rollback failure action: a rollback cannot be rolled back; want pause or continue")

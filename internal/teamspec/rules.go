@@ -48,7 +48,7 @@ func with[M proto.Message](check func(*Check, M)) func(*Check, proto.Message) {
 // fieldRules decides what a team may ask for. docs/reference/teams.md has the same for users.
 var fieldRules = map[protoreflect.Name]fieldRule{
 	"ServiceSpec": {
-		free:    "name replicated global replicated_job global_job update rollback restart endpoint_mode ports schedule exclusive min_available may_stop_last_task",
+		free:    "name replicated global replicated_job global_job update rollback restart endpoint_mode ports schedule exclusive min_available may_stop_last_task monitors_each_step",
 		checked: "labels", check: with((*Check).serviceLabels),
 	},
 	"Replicated":    {free: "replicas"},

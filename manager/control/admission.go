@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -201,6 +202,9 @@ func (a *admission) checkAgainstOld() error {
 // inherit keeps what the request leaves open.
 func (a *admission) inherit() error {
 	servicespec.Inherit(a.spec, a.old.GetSpec())
+	if a.tx.Base().FeatureLevel() < featurelevel.Seventh { // each step is monitored anyway
+		a.spec.MonitorsEachStep = false
+	}
 	choosePlatforms(a.template, a.running)
 	return nil
 }

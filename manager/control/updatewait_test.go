@@ -3,6 +3,7 @@ package control
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -81,5 +82,23 @@ func TestAnUnknownWaitModeIsRefused(t *testing.T) {
 	_, err := w.CreateService(w.Ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "update wait: want running or monitored") {
 		t.Errorf("unknown wait mode: got error %v, want InvalidArgument", err)
+	}
+}
+
+func TestAServiceStoresThatItsUserHasAskedForTheDefaultMonitoringTime(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	isStored := func(name string, monitor time.Duration) bool {
+		req := named(name, &modelv1.UpdateConfig{Parallelism: 1, Monitor: int64(monitor)})
+		req.Spec.MonitorsEachStep = true
+		x := w.Create(req)
+		return w.snapshot().Service(x).GetSpec().GetMonitorsEachStep()
+	}
+	if isStored("early", 5*time.Second) {
+		t.Error("stored below level 7, where older managers would drop it")
+	}
+	w.raiseToSeventh()
+	if !isStored("usual", 5*time.Second) || isStored("long", time.Minute) {
+		t.Error("want it stored for 5s, and not for 1m, which says the same")
 	}
 }

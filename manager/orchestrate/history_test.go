@@ -61,7 +61,7 @@ func drawHistory(t *rapid.T) *history {
 	}
 	s.Spec.MayStopLastTask = s.Spec.GetMinAvailable() == 0 && rapid.IntRange(0, 3).Draw(t, "may stop the last task") == 3
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
-		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true}}
+		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, TrustsProof: rapid.Bool().Draw(t, "trusts a proof")}}
 	h.Prospect = func(task id.ID, revision uint64) Prospect {
 		if h.faults[revision] == taskstate.Pending || revision == 1 && h.task(task).Kept && !h.task(task).Movable {
 			return NoRoom

@@ -46,7 +46,7 @@ func drawSituation(t *rapid.T) Situation {
 		Refusal: func(revision uint64, node id.ID, first bool) string {
 			return refusedIf(node == full && (first || revision == 3))
 		}}
-	out.Holds = rapid.Bool().Draw(t, "holds")
+	out.Holds, out.TrustsProof = rapid.Bool().Draw(t, "holds"), rapid.Bool().Draw(t, "trusts a proof")
 	for n := 1; n <= 4; n++ {
 		if rapid.IntRange(0, 7).Draw(t, "absent") > 0 {
 			out.Nodes[nodeN(n)] = Node{ID: nodeN(n), Name: "dev",

@@ -48,6 +48,8 @@ type Situation struct {
 	Zones func(node id.ID) []string
 	// PinsAnew reports whether the target revision pins a volume that the given one does not. Nil means that it pins none.
 	PinsAnew func(revision uint64) bool
+	// TrustsProof is true if the steps of updates and drains do not wait for the monitoring time once the revision is proven.
+	TrustsProof bool
 	// SlotsHaveData is true if each slot has a volume of its own.
 	SlotsHaveData bool
 	// OutlastsLoss is true if a running task stays while its node is Down. The mounts of a CSI driver can end with its task.

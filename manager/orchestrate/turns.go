@@ -174,8 +174,19 @@ func (s *plannedSlot) turnOrder() int {
 func (p *planner) pausesAfter(since int64) bool {
 	c := p.rollout.Policy
 	pause := c.GetDelay()
-	if c.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED && c.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
+	if p.awaitsMonitoring() {
 		pause = max(pause, c.GetMonitor())
 	}
 	return since != 0 && c.GetParallelism() > 0 && !p.reached(since+pause)
+}
+
+// awaitsMonitoring reports whether the next step waits until the previous task has run for the monitoring time. A revision whose
+// update has ended counts as proven.
+func (p *planner) awaitsMonitoring() bool {
+	r := p.rollout
+	isProven := !r.Paused && (p.proven || !r.InProgress)
+	if p.TrustsProof && r.Kind == rollout.Update && isProven {
+		return false
+	}
+	return r.Policy.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED && r.Policy.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -63,6 +64,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		Holds: true, AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
 		Replaceable:        func(task id.ID) bool { return sp.replaceable(sp.snap.Task(task), o) },
 		SlotsHaveData:      SlotsHaveData(sp.template(target.number)),
+		TrustsProof:        !servicespec.MonitorsEachStep(sp.snap.FeatureLevel(), sp.service.GetSpec(), sp.template(target.number)),
 		BacksUp:            len(SnapshotVolumes(sp.snap, sp.service, servicemode.LastRun(sp.service).GetRevision(), 1)) > 0,
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,

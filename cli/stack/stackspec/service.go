@@ -32,6 +32,7 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	}
 	out.Spec.Labels[clusterspec.StackImageLabel] = s.Image
 	out.Spec.Update = t.update(at.With("deploy", "update_config"), d.UpdateConfig)
+	out.Spec.MonitorsEachStep = out.Spec.GetUpdate().GetMonitor() != 0
 	out.Spec.Rollback = t.update(at.With("deploy", "rollback_config"), d.RollbackConfig)
 	if out.Spec.GetRollback().GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_ROLLBACK { // as in Docker; files often have one policy for both
 		out.Spec.Rollback.FailureAction = modelv1.FailureAction_FAILURE_ACTION_PAUSE

@@ -32,7 +32,7 @@ type scenario struct {
 	// joinLate means that the agents join during the scenario, not before.
 	joinLate bool
 	// defaultUpdate means that the service has the update settings of "ctl service create" without
-	// flags. These replace one task at a time, and monitor it for 5 s.
+	// flags. These replace one task at a time, and monitor the first and the last one for 5 s.
 	defaultUpdate bool
 	// witness means that the first agent is the witness. Only lab hosts can have one.
 	witness bool

@@ -21,7 +21,7 @@ var scenarios = []scenario{
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: realAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
 		"rolled": none, "reported completed": none})},
 	{name: "roll-default", managers: 1, agents: 5, replicas: 5, kind: lightAgents, defaultUpdate: true, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
-		"rolled": atMost(22), "reported completed": atMost(27)})},
+		"rolled": atMost(6), "reported completed": atMost(11)})},
 	{name: "one", managers: 3, agents: 3, replicas: 1, kind: lightAgents, setup: managers, measure: one, rows: map[string]target{
 		"created to running": atMost(15), "created to running beside starting tasks": none}},
 	{name: "one", managers: 3, agents: 20, replicas: 1, kind: realAgents, setup: managers, measure: one, rows: map[string]target{

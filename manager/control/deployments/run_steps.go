@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/servicestatus"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -89,6 +90,7 @@ func (r *run) judgeDependencies(step *modelv1.DeploymentStep) (v verdict) {
 			failed = on.GetService()
 		case state == stepPostponed: // a dependency that is not required counts too, because it has not failed
 			v.canary = r.causes[i]
+		case on.GetCondition() == healthy && r.isNewAndHealthy(i):
 		case !isApplied(other), needsTasks && !hasConverged(other):
 			v.isOpen = true
 		case needsTasks && other.GetCanaries():
@@ -102,6 +104,17 @@ func (r *run) judgeDependencies(step *modelv1.DeploymentStep) (v verdict) {
 		}
 	}
 	return v
+}
+
+// isNewAndHealthy reports whether a step has created a service whose tasks are all healthy, and whose dependents need not wait for
+// the end of its monitoring.
+func (r *run) isNewAndHealthy(i int) bool {
+	t := r.trackers[i]
+	if r.statuses[i].GetAction() != creates || t == nil || !t.IsUp() {
+		return false
+	}
+	svc := t.Report().Service
+	return !servicespec.MonitorsEachStep(r.snap.FeatureLevel(), svc.GetSpec(), targetOf(r.snap, svc))
 }
 
 // decide does what the dependencies of a step allow.

@@ -40,6 +40,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ServiceSpec.exclusive":          "x-skep.exclusive",
 	"skep.model.v1.ServiceSpec.min_available":      "x-skep.min-available",
 	"skep.model.v1.ServiceSpec.may_stop_last_task": hidden,
+	"skep.model.v1.ServiceSpec.monitors_each_step": "deploy.update_config.monitors_each_step",
 	"skep.model.v1.ServiceSpec.replicated":         "deploy",
 	"skep.model.v1.ServiceSpec.replicated_job":     "deploy",
 	"skep.model.v1.ReplicatedJob.completions":      "replicas",

@@ -1047,7 +1047,8 @@ const (
 	// The new tasks are running.
 	UpdateWait_UPDATE_WAIT_RUNNING UpdateWait = 1
 	// The new tasks have run for UpdateConfig.monitor. If failure_action is CONTINUE, the
-	// update waits only for RUNNING.
+	// update waits only for RUNNING. So it does once a task has proven the revision, unless the service
+	// monitors each step.
 	UpdateWait_UPDATE_WAIT_MONITORED UpdateWait = 2
 )
 
@@ -7132,8 +7133,11 @@ type ServiceSpec struct {
 	// Planned work may stop the last available task of a service with several replicas. Users set it with a minimum of 0. The
 	// managers clear it if min_available is above 0, and do not store it below its feature level. Older managers always allow that stop.
 	MayStopLastTask bool `protobuf:"varint,1000,opt,name=may_stop_last_task,json=mayStopLastTask,proto3" json:"may_stop_last_task,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The user has asked for the monitoring time of update, although it equals the default. Each step then waits for it. The managers
+	// clear the field for any other time, and do not store it below its feature level. Older managers always wait.
+	MonitorsEachStep bool `protobuf:"varint,1001,opt,name=monitors_each_step,json=monitorsEachStep,proto3" json:"monitors_each_step,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ServiceSpec) Reset() {
@@ -7282,6 +7286,13 @@ func (x *ServiceSpec) GetMinAvailable() uint64 {
 func (x *ServiceSpec) GetMayStopLastTask() bool {
 	if x != nil {
 		return x.MayStopLastTask
+	}
+	return false
+}
+
+func (x *ServiceSpec) GetMonitorsEachStep() bool {
+	if x != nil {
+		return x.MonitorsEachStep
 	}
 	return false
 }
@@ -10402,7 +10413,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\fR\bpassword\x12%\n" +
 	"\x0eidentity_token\x18\x04 \x01(\fR\ridentityToken\x12%\n" +
-	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xfd\x06\n" +
+	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xb6\a\n" +
 	"\vServiceSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ServiceSpec.LabelsEntryR\x06labels\x12;\n" +
@@ -10422,7 +10433,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleR\bschedule\x12\x1c\n" +
 	"\texclusive\x18\x1e \x01(\bR\texclusive\x12(\n" +
 	"\rmin_available\x18\x1f \x01(\x04H\x01R\fminAvailable\x88\x01\x01\x126\n" +
-	"\x12may_stop_last_task\x18\xe8\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x0fmayStopLastTask\x1a9\n" +
+	"\x12may_stop_last_task\x18\xe8\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x0fmayStopLastTask\x127\n" +
+	"\x12monitors_each_step\x18\xe9\a \x01(\bB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x10monitorsEachStep\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
