@@ -99,8 +99,8 @@ func TestAContainerIsHealthySoonAfterItsCheckCanSucceed(t *testing.T) {
 // ofTeam is the controller of a container that a team owns.
 type ofTeam struct{ exec.Controller }
 
-func (c ofTeam) Health(ctx context.Context) (exec.Health, error) {
-	h, err := c.Controller.Health(ctx)
+func (o ofTeam) Health(ctx context.Context) (exec.Health, error) {
+	h, err := o.Controller.Health(ctx)
 	h.MinInterval = time.Second
 	return h, err
 }
