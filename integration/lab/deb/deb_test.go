@@ -191,6 +191,7 @@ func upgrade(s *fixture.Stage) {
 	s.Until("d1", fmt.Sprintf(`now=$(%s); [ $(echo $now | wc -w) = 1 ] && [ $now != %s ] && echo replaced`, listDNSServers, strings.TrimSpace(server)), "replaced")
 	// The daemon controls the containers that it found after the restart.
 	s.Must("d1", "ctl service scale idle=1", "Service converged")
+	s.Until("d1", "[ $("+listContainerProcesses+" | wc -w) -lt 2 ] && echo stopped", "stopped")
 	if now := strings.Fields(containerProcesses(s)); len(now) != 1 || !strings.Contains(ran, now[0]) {
 		s.Errorf("after scaling to 1, containers are processes %q, want one of %q", now, ran)
 	}
