@@ -106,6 +106,18 @@ func TestImageLoadSendsTheWholeArchiveToEachNode(t *testing.T) {
 	})
 }
 
+func TestImageLoadServesEightNodesAtATime(t *testing.T) {
+	t.Parallel()
+	clitest.InSwarm(t, clitest.Config{Nodes: 9}, func(s *clitest.Swarm) {
+		s.LoadTime = time.Minute
+		began := time.Now()
+		r := s.RunLine("image load -")
+		if took := time.Since(began).Round(time.Minute); r.Code != 0 || len(s.TakeArchives()) != 9 || took != 2*time.Minute {
+			s.Errorf("exit %d after %v, want 0 after two rounds\n%s%s", r.Code, took, r.Out, r.Err)
+		}
+	})
+}
+
 func TestImageLoadNamesTheNodesWithoutTheImages(t *testing.T) {
 	t.Parallel()
 	clitest.InSwarm(t, clitest.Config{Nodes: 4}, func(s *clitest.Swarm) {

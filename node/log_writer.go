@@ -93,7 +93,7 @@ func (mem *member) readLogs(ctx context.Context, request []byte, s *streams.Stre
 	if err := proto.Unmarshal(request, req); err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "decode the request: %v", err)
 	}
-	return mem.readOutput(ctx, req, s.Send)
+	return mem.readOutput(ctx, req, func(m proto.Message) error { return s.Send(m) })
 }
 
 // readOutput sends the output of tasks as [localv1.ReadLogsResponse] messages.

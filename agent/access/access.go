@@ -25,8 +25,9 @@ import (
 // A Stream connects a handler with the user. One goroutine may call Send while another one calls
 // Recv. Recv returns io.EOF when the user is gone.
 type Stream interface {
-	Send(m proto.Message) error
-	Recv(m proto.Message) error
+	// Send and Recv take a protobuf message or an *rpc.Encoded.
+	Send(m any) error
+	Recv(m any) error
 }
 
 // A Server serves the streams of users to one node.

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -97,48 +98,64 @@ const archiveIdleTimeout = 10 * time.Minute
 // end.
 type archiveReader struct {
 	stream Stream
-	// part receives each message.
+	// part receives each message that has more than data.
 	part interface {
 		proto.Message
 		GetData() []byte
 		GetEnd() bool
 	}
-	data  []byte
+	data  io.Reader // nil before the first message
 	ended bool
 	// stalled is the error after archiveIdleTimeout.
 	stalled error
 }
 
 func (r *archiveReader) Read(p []byte) (int, error) {
-	for len(r.data) == 0 {
+	for len(p) > 0 {
+		if r.data != nil {
+			if n, _ := r.data.Read(p); n > 0 { // it is in memory
+				return n, nil
+			}
+		}
 		if r.ended {
 			return 0, io.EOF
 		}
-		if err := r.receive(); errors.Is(err, io.EOF) {
+		if err := r.nextPart(); errors.Is(err, io.EOF) {
 			return 0, io.ErrUnexpectedEOF
 		} else if err != nil {
 			return 0, err
 		}
-		r.data, r.ended = r.part.GetData(), r.part.GetEnd()
 	}
-	n := copy(p, r.data)
-	r.data = r.data[n:]
-	return n, nil
+	return 0, nil
 }
 
-// receive stores the next message in r.part.
-func (r *archiveReader) receive() error {
-	if r.stalled != nil {
-		return r.stalled
+// nextPart receives the next message. Usually its data stays in the buffers of the stream, and causes no garbage.
+func (r *archiveReader) nextPart() error {
+	m, err := r.receive()
+	if err != nil {
+		return err
 	}
-	received := make(chan error, 1)
-	go func() { received <- r.stream.Recv(r.part) }() // ends with the stream
+	if m.Unwrap(rpc.DataField) {
+		r.data = m.Reader()
+		return nil
+	}
+	err = m.Decode(r.part)
+	r.data, r.ended = bytes.NewReader(r.part.GetData()), r.part.GetEnd()
+	return err
+}
+
+func (r *archiveReader) receive() (*rpc.Encoded, error) {
+	if r.stalled != nil {
+		return nil, r.stalled
+	}
+	m, received := &rpc.Encoded{}, make(chan error, 1)
+	go func() { received <- r.stream.Recv(m) }() // ends with the stream
 	select {
 	case err := <-received:
-		return err
+		return m, err
 	case <-time.After(archiveIdleTimeout):
 		r.stalled = fmt.Errorf("the client has sent no data for %v", archiveIdleTimeout)
-		return r.stalled
+		return nil, r.stalled
 	}
 }
 

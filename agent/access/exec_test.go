@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -33,18 +34,21 @@ func newStream(ctx context.Context) *fakeStream {
 	return &fakeStream{ctx: ctx, requests: make(chan proto.Message)}
 }
 
-func (s *fakeStream) Send(m proto.Message) error {
+func (s *fakeStream) Send(m any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sent = append(s.sent, proto.Clone(m))
+	s.sent = append(s.sent, proto.Clone(m.(proto.Message)))
 	return nil
 }
 
-func (s *fakeStream) Recv(m proto.Message) error {
+func (s *fakeStream) Recv(m any) error {
 	select {
 	case next := <-s.requests:
-		proto.Merge(m, next)
-		return nil
+		encoded, err := rpc.Encode(next)
+		if err != nil {
+			return err
+		}
+		return encoded.Decode(m)
 	case <-s.ctx.Done():
 		return io.EOF
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -25,14 +24,14 @@ const probeInterval = time.Second
 type Stream struct {
 	ctx    context.Context //nolint:containedctx // the stream's own
 	cancel context.CancelFunc
-	input  chan []byte // without capacity: the manager waits while the handler does not read
+	input  chan *rpc.Encoded // without capacity: the manager waits while the handler does not read
 
 	sending sync.Mutex // guards sending on conn
 	conn    connection
 }
 
 func newStream(ctx context.Context, conn connection) *Stream {
-	s := &Stream{input: make(chan []byte), conn: conn}
+	s := &Stream{input: make(chan *rpc.Encoded), conn: conn}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s
 }
@@ -67,25 +66,26 @@ func (s *Stream) finish(err error) {
 
 // Send sends the handler's next message. It waits while the caller does not read, and returns
 // an error when the stream has ended.
-func (s *Stream) Send(m proto.Message) error {
-	data, err := proto.Marshal(m)
+func (s *Stream) Send(m any) error {
+	encoded, err := rpc.Encode(m)
 	if err != nil {
 		return err
 	}
-	return s.write(&dispatchv1.ConnectRequest{Data: data})
+	return s.write(encoded.Wrap(rpc.DataField))
 }
 
-func (s *Stream) write(m *dispatchv1.ConnectRequest) error {
+func (s *Stream) write(m any) error {
 	s.sending.Lock()
 	defer s.sending.Unlock()
-	return s.conn.Send(m)
+	return s.conn.SendMsg(m)
 }
 
-// Recv stores the caller's next message in m. It returns io.EOF when the stream has ended.
-func (s *Stream) Recv(m proto.Message) error {
+// Recv stores the caller's next message in m, which is a protobuf message or an *[rpc.Encoded]. It returns io.EOF when the
+// stream has ended.
+func (s *Stream) Recv(m any) error {
 	select {
 	case data := <-s.input:
-		return proto.Unmarshal(data, m)
+		return data.Decode(m)
 	case <-s.ctx.Done():
 		return io.EOF
 	}
@@ -96,15 +96,15 @@ func (s *Stream) Recv(m proto.Message) error {
 func (s *Stream) receive() {
 	defer s.cancel()
 	for {
-		m, err := s.conn.Recv()
-		if err != nil || !s.pass(m.GetData()) {
+		m := &rpc.Encoded{}
+		if s.conn.RecvMsg(m) != nil || !m.Unwrap(rpc.DataField) || !s.pass(m) {
 			return
 		}
 	}
 }
 
 // pass returns false if the stream has ended before the handler reads data.
-func (s *Stream) pass(data []byte) bool {
+func (s *Stream) pass(data *rpc.Encoded) bool {
 	probe := time.NewTicker(probeInterval)
 	defer probe.Stop()
 	for {

@@ -19,12 +19,12 @@ func (c recordedConnection) CloseSend() error {
 	return nil
 }
 
-func (c recordedConnection) Recv() (*dispatchv1.ConnectResponse, error) {
+func (c recordedConnection) RecvMsg(any) error {
 	select {
 	case <-c.ctx.Done():
 	case <-c.closed:
 	}
-	return nil, context.Canceled
+	return context.Canceled
 }
 
 func TestAStreamEndsRegularlyOnlyIfItsHandlerWasNotInterrupted(t *testing.T) {

@@ -138,11 +138,11 @@ func (m *Mover) fetch(ctx context.Context, t *transfer, req *dispatchv1.ReceiveV
 	if _, err := io.Copy(io.Discard, archive); err != nil { // an archive ends with zeros
 		return err
 	}
-	if err := syncDir(dir); err != nil {
-		return err
-	}
+	// The check reads from the kernel's cache, so it need not wait for the disk.
+	synced := make(chan error, 1)
+	go func() { synced <- syncDir(dir) }()
 	check := writerFunc(func(p []byte) error { _, _ = written.Write(p); return ctx.Err() }) // a hash returns no error
-	if err := tree.ArchiveAll(check, dataDir); err != nil {
+	if err := errors.Join(tree.ArchiveAll(check, dataDir), <-synced); err != nil {
 		return err
 	}
 	if !bytes.Equal(sent.Sum(nil), written.Sum(nil)) {

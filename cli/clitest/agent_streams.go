@@ -69,7 +69,7 @@ const streamWindow = 16
 
 // A message has either data or the error with which a handler has ended.
 type message struct {
-	data []byte
+	data *rpc.Encoded
 	end  error
 }
 
@@ -83,7 +83,7 @@ type streamEnd struct {
 
 func (e streamEnd) Close() { e.stop() }
 
-func (e streamEnd) Send(m proto.Message) error { return e.put(message{data: must(proto.Marshal(m))}) }
+func (e streamEnd) Send(m any) error { return e.put(message{data: must(rpc.Encode(m))}) }
 
 func (e streamEnd) put(m message) error {
 	select {
@@ -94,13 +94,13 @@ func (e streamEnd) put(m message) error {
 	}
 }
 
-func (e streamEnd) Recv(into proto.Message) error {
+func (e streamEnd) Recv(into any) error {
 	select {
 	case m := <-e.in:
 		if m.end != nil {
 			return m.end
 		}
-		return proto.Unmarshal(m.data, into)
+		return m.data.Decode(into)
 	case <-e.done:
 		return context.Canceled
 	}

@@ -4,13 +4,18 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/skep-project/skep/agent/access"
+	"github.com/skep-project/skep/internal/wait"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // archives has the last archive of images that each node has loaded.
 type archives struct {
+	// LoadTime is how long a node needs after it has received an archive.
+	LoadTime time.Duration
+
 	archivesMu sync.Mutex // guards loaded
 	loaded     map[string]string
 }
@@ -26,7 +31,7 @@ func (a *archives) TakeArchives() map[string]string {
 
 // loadImages returns the side of node n in a load of images. Each archive contains the image app:1.
 func (a *archives) loadImages(n byte) func(context.Context, []byte, access.Stream) error {
-	return func(_ context.Context, _ []byte, stream access.Stream) error {
+	return func(ctx context.Context, _ []byte, stream access.Stream) error {
 		if err := stream.Send(&controlv1.LoadImageResponse{}); err != nil {
 			return err
 		}
@@ -36,6 +41,7 @@ func (a *archives) loadImages(n byte) func(context.Context, []byte, access.Strea
 				return err
 			}
 		}
+		wait.Sleep(ctx, a.LoadTime)
 		a.archivesMu.Lock()
 		if a.loaded == nil {
 			a.loaded = map[string]string{}

@@ -170,7 +170,11 @@ func (s *interceptedStream) RecvMsg(m any) error {
 }
 
 func (s *interceptedStream) SendMsg(m any) error {
-	answer, err := s.interceptor.send(m.(proto.Message))
+	message, isDecoded := m.(proto.Message)
+	if !isDecoded { // the manager relays it from a node
+		return s.ServerStream.SendMsg(m)
+	}
+	answer, err := s.interceptor.send(message)
 	if err != nil {
 		return err
 	}

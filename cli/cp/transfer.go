@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/tarcopy"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -38,7 +40,7 @@ func (t *transfer) download(ctx context.Context) (size int64, err error) {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	r := &received{}
+	r := &received{data: &mem.Reader{}}
 	first, err := conn.Open(ctx, t.api, t.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyFromResponse, error) {
 		if r.stream, err = api.CopyFrom(ctx, &controlv1.CopyFromRequest{Ref: t.from.task, Path: t.from.path, Follow: t.follow}); err != nil {
 			return nil, err
@@ -97,25 +99,29 @@ func checkDestination(path string) error {
 // received is the archive of a task.
 type received struct {
 	stream grpc.ServerStreamingClient[controlv1.CopyFromResponse]
-	data   []byte
+	data   *mem.Reader
 	size   int64
 	err    error // that ended the stream early
 }
 
 func (r *received) Read(p []byte) (int, error) {
-	for len(r.data) == 0 {
-		m, err := r.stream.Recv()
+	for r.data.Remaining() == 0 {
+		var m rpc.Encoded // its data stays in the buffers of the stream, and causes no garbage
+		err := r.stream.RecvMsg(&m)
+		if err == nil && !m.Unwrap(rpc.DataField) {
+			err = errors.New("cp: the node has sent something else than the archive")
+		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {
 				r.err = err
 			}
 			return 0, err
 		}
-		r.data = m.GetData()
+		r.data = m.Reader()
 	}
-	n := copy(p, r.data)
-	r.data, r.size = r.data[n:], r.size+int64(n)
-	return n, nil
+	n, err := r.data.Read(p)
+	r.size += int64(n)
+	return n, err
 }
 
 // upload copies to a task and returns the size of the archive.

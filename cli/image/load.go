@@ -1,12 +1,14 @@
 package image
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -20,8 +22,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxPart is the most data in one message, in bytes.
-const maxPart = 64 << 10
+const (
+	// maxPart is the most data in one message, in bytes.
+	maxPart = 64 << 10
+	// maxLoads limits the nodes that load at the same time. The others wait.
+	maxLoads = 8
+)
 
 func load(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
@@ -29,7 +35,7 @@ func load(s *iostreams.Streams) *cli.Command {
 		Usage:     "store the images of an archive on nodes, for swarms without a registry",
 		ArgsUsage: "FILE|-",
 		Description: "FILE is a tar archive from \"docker save\", \"podman save\" or in the format of OCI. It may be compressed with gzip or zstd. " +
-			"The command sends it to one node after the other. Create services of these images with --no-resolve-image. " +
+			"The command sends it to up to 8 nodes at a time. Create services of these images with --no-resolve-image. " +
 			"The exit code is 4 if only some of the nodes have the images.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "node", Usage: "load the images only on `NODE` (default: all nodes)"},
@@ -99,8 +105,14 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 	defer done()
 	var errs []error
 	var last []*controlv1.LoadedImage
-	for _, n := range nodes {
-		loaded, err := l.load(ctx, n.ref, archive())
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var started []func() ([]*controlv1.LoadedImage, error)
+	for i, n := range nodes {
+		for len(started) < min(i+maxLoads, len(nodes)) {
+			started = append(started, l.start(ctx, nodes[len(started)].ref, archive()))
+		}
+		loaded, err := started[i]()
 		if len(loaded) > 0 {
 			last = loaded
 		}
@@ -173,10 +185,9 @@ func repeatable(in io.Reader, times int) (archive func() io.Reader, done func(),
 
 type loadStream = grpc.BidiStreamingClient[controlv1.LoadImageRequest, controlv1.LoadImageResponse]
 
-// load sends the archive to one node.
-func (l loader) load(ctx context.Context, node string, archive io.Reader) ([]*controlv1.LoadedImage, error) {
+// start opens a stream to one node, and sends the archive in the background. result waits for the end.
+func (l loader) start(ctx context.Context, node string, archive io.Reader) (result func() ([]*controlv1.LoadedImage, error)) {
 	ctx, stop := context.WithCancel(ctx)
-	defer stop()
 	stream, err := conn.Open(ctx, l.api, l.limit, func(ctx context.Context, api controlv1.ControlClient) (loadStream, error) {
 		stream, err := api.LoadImage(ctx)
 		if err != nil {
@@ -186,9 +197,22 @@ func (l loader) load(ctx context.Context, node string, archive io.Reader) ([]*co
 		_, err = stream.Recv()
 		return stream, err
 	})
-	if err != nil {
-		return nil, err
+	var loaded []*controlv1.LoadedImage
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		defer stop()
+		if err == nil {
+			loaded, err = transfer(stream, archive)
+		}
+	})
+	return func() ([]*controlv1.LoadedImage, error) {
+		sending.Wait()
+		return loaded, err
 	}
+}
+
+// transfer sends the archive, and returns the images that the node has stored.
+func transfer(stream loadStream, archive io.Reader) ([]*controlv1.LoadedImage, error) {
 	if err := send(stream, archive); err != nil {
 		return nil, err
 	}
@@ -201,13 +225,14 @@ func (l loader) load(ctx context.Context, node string, archive io.Reader) ([]*co
 
 // send sends an archive. It returns only the errors of archive: for those of the stream, Recv returns the reason.
 func send(stream loadStream, archive io.Reader) error {
+	var part bytes.Buffer // Send has encoded it when it returns
 	for {
-		data, err := io.ReadAll(io.LimitReader(archive, maxPart))
-		if err != nil {
+		part.Reset()
+		if _, err := part.ReadFrom(io.LimitReader(archive, maxPart)); err != nil {
 			return err
 		}
-		end := len(data) < maxPart
-		if sent := stream.Send(&controlv1.LoadImageRequest{Data: data, End: end}) == nil; end || !sent {
+		end := part.Len() < maxPart
+		if sent := stream.Send(&controlv1.LoadImageRequest{Data: part.Bytes(), End: end}) == nil; end || !sent {
 			return nil
 		}
 	}

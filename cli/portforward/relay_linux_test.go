@@ -29,20 +29,21 @@ type wire struct {
 	in, out chan proto.Message
 }
 
-func (w wire) Send(m proto.Message) error {
+func (w wire) Send(m any) error {
+	message, _ := m.(proto.Message) // nil ends the stream
 	select {
-	case w.out <- proto.Clone(m):
+	case w.out <- proto.Clone(message):
 		return nil
 	case <-w.cut:
 		return io.EOF
 	}
 }
 
-func (w wire) Recv(m proto.Message) error {
+func (w wire) Recv(m any) error {
 	select {
 	case next := <-w.in:
 		if next != nil {
-			proto.Merge(m, next)
+			proto.Merge(m.(proto.Message), next)
 			return nil
 		}
 	case <-w.cut:

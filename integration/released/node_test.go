@@ -55,7 +55,7 @@ type usageStream struct {
 	sent  int64
 }
 
-func (s *usageStream) Recv(m proto.Message) error {
+func (s *usageStream) Recv(m any) error {
 	if s.sent++; s.sent > 2 {
 		<-s.end
 		return io.EOF
@@ -67,7 +67,7 @@ func (s *usageStream) Recv(m proto.Message) error {
 	return nil
 }
 
-func (*usageStream) Send(proto.Message) error { return nil }
+func (*usageStream) Send(any) error { return nil }
 func (*usageStream) Close()                   {}
 
 // filled sets the empty fields of m, and of the messages in it, and returns m.

@@ -33,7 +33,7 @@ type transportCreds = credentials.TransportCredentials
 // itself, so a second buffer would only cost memory for each node.
 func readBuffer(creds transportCreds) int {
 	if _, plain := creds.(unixCreds); plain {
-		return 4 << 10
+		return writeBuffer
 	}
 	return 0
 }

@@ -35,7 +35,8 @@ func RoleSocket(path string, role modelv1.UserRole) (*grpc.ClientConn, net.Liste
 	}
 	l := roleListener{bufconn.Listen(roleBuffer), &socketUser{name: "socket:" + path, role: role}}
 	dial := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) })
-	cc, err := grpc.NewClient("passthrough:///"+path, append(dialOptions(unixCreds{}), dial)...)
+	window := grpc.WithStaticStreamWindowSize(streamWindow) // the programs decide how many streams wait unread in the daemon
+	cc, err := grpc.NewClient("passthrough:///"+path, append(dialOptions(unixCreds{}), dial, window)...)
 	if err != nil {
 		return nil, nil, fmt.Errorf("socket %s: %w", path, err)
 	}

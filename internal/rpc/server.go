@@ -35,8 +35,13 @@ const (
 	// Limits of a connection. With automatic window sizes gRPC sends a ping for every
 	// message of a quiet stream. These fixed windows allow 100 MB/s at 2 ms latency and
 	// limit the memory that a peer can use.
-	streamWindow    = 256 << 10
-	connWindow      = 1 << 20
+	streamWindow = 256 << 10
+	connWindow   = 1 << 20
+	// bulkWindow replaces streamWindow where the receiver trusts the sender: in a client, and on the socket of the host. A copy
+	// then does not wait for the receiver after every few messages.
+	bulkWindow = connWindow
+	// writeBuffer is the most that one write sends. Idle connections have no buffer.
+	writeBuffer     = 128 << 10
 	maxMessageBytes = 16 << 20
 	maxStreams      = 4096
 )
@@ -255,6 +260,10 @@ func (s *Server) Stop(ctx context.Context) {
 }
 
 func (s *Server) options(creds transportCreds) []grpc.ServerOption {
+	perStream := int32(streamWindow)
+	if _, isLocal := creds.(unixCreds); isLocal {
+		perStream = bulkWindow
+	}
 	return []grpc.ServerOption{
 		grpc.Creds(creds),
 		grpc.ChainUnaryInterceptor(s.stats.count, s.unary),
@@ -266,7 +275,8 @@ func (s *Server) options(creds transportCreds) []grpc.ServerOption {
 		grpc.ConnectionTimeout(handshakeTime),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 2 * time.Second, PermitWithoutStream: true}),
 		grpc.ReadBufferSize(readBuffer(creds)),
-		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.WriteBufferSize(writeBuffer),
+		grpc.StaticStreamWindowSize(perStream),
 		grpc.StaticConnWindowSize(connWindow),
 		// Clients are asked to replace old connections, so that renewed certificates come
 		// into use. Open streams continue.

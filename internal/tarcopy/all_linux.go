@@ -23,11 +23,7 @@ func (t *Tree) ArchiveAll(to io.Writer, dir string) error {
 	if !isKind(found, unix.S_IFDIR) {
 		return fmt.Errorf("%s is not a directory", dir)
 	}
-	a := &archiver{Writer: tar.NewWriter(to), links: make(map[inode]string)}
-	if err := a.add(f, dir); err != nil {
-		return err
-	}
-	return a.Close()
+	return writeArchive(to, func(w *tar.Writer) error { return (&archiver{Writer: w, links: make(map[inode]string)}).add(f, dir) })
 }
 
 // ExtractAll writes an archive of ArchiveAll to a new directory with the same name.

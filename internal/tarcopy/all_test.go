@@ -1,6 +1,7 @@
 package tarcopy
 
 import (
+	"archive/tar"
 	"bytes"
 	"errors"
 	"io/fs"
@@ -24,7 +25,7 @@ func TestACopyOfEverythingIsEqual(t *testing.T) {
 		os.Link(table, filepath.Join(from, "data/sub/other")),
 		os.Chown(table, 70, 71), os.Chmod(table, 0o640|fs.ModeSetgid),
 		os.Chown(filepath.Join(from, "data"), 70, 70), os.Chmod(filepath.Join(from, "data"), 0o700),
-		os.Chtimes(table, at, at), setTime(unix.AT_FDCWD, filepath.Join(from, "data/link"), at, unix.AT_SYMLINK_NOFOLLOW), os.Chtimes(filepath.Join(from, "data/sub"), at, at))
+		os.Chtimes(table, at, at), unix.UtimesNanoAt(unix.AT_FDCWD, filepath.Join(from, "data/link"), new(timesOf(&tar.Header{ModTime: at}))[:], unix.AT_SYMLINK_NOFOLLOW), os.Chtimes(filepath.Join(from, "data/sub"), at, at))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,11 +39,7 @@ func (t *Tree) Archive(to io.Writer, name string, follow bool, begin func(Source
 	if err := begin(source); err != nil {
 		return err
 	}
-	a := &archiver{Writer: tar.NewWriter(to), ids: t.IDs}
-	if err := a.add(f, source.Name); err != nil {
-		return err
-	}
-	return a.Close()
+	return writeArchive(to, func(w *tar.Writer) error { return (&archiver{Writer: w, ids: t.IDs}).add(f, source.Name) })
 }
 
 // An archiver adds files to an archive.

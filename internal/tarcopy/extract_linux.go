@@ -8,7 +8,7 @@ import (
 	"math"
 	"os"
 	"path"
-	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -50,6 +50,7 @@ func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) 
 		// copy can have created that link.
 		e.base.resolve |= unix.RESOLVE_NO_SYMLINKS
 	}
+	defer e.leave()
 	if err := eachEntry(from, source, e.extract); err != nil {
 		return err
 	}
@@ -60,14 +61,28 @@ type extractor struct {
 	base *Tree
 	naming
 	existing *os.File // gets the content of the only entry; nil if the target does not exist
+	replaces bool     // an entry gets a new file, and not the content of an existing one
 	owner    bool
 	ids      idmap.Map
-	// all is true for [Tree.ExtractAll]: the copy also gets extended attributes and the times of links.
+	// all is true for [Tree.ExtractAll] and [Tree.ExtractLayer]: the copy also gets extended attributes and the times of links.
 	all  bool
 	dirs []*tar.Header // directories that were made, with their new names
+	// dir is the directory of the last entry, or nil. It stays open, because the next entry is usually there too.
+	dir *os.File
 }
 
-func (e *extractor) extract(h *tar.Header, content io.Reader) error {
+// isIn reports whether e.dir has the path at.
+func (e *extractor) isIn(at string) bool { return e.dir != nil && e.dir.Name() == at }
+
+// leave closes e.dir.
+func (e *extractor) leave() {
+	if e.dir != nil {
+		_ = e.dir.Close() // nothing was written to it
+		e.dir = nil
+	}
+}
+
+func (e *extractor) extract(h *tar.Header, content io.Reader) (err error) {
 	at := e.pathOf(h.Name)
 	if at == "." {
 		return nil // the destination itself
@@ -75,24 +90,20 @@ func (e *extractor) extract(h *tar.Header, content io.Reader) error {
 	if err := e.mapOwner(h); err != nil {
 		return fmt.Errorf("write %s: %w", at, err)
 	}
-	dir, err := e.openParent(path.Dir(at))
-	if err != nil {
-		return err
+	if !e.isIn(path.Dir(at)) {
+		e.leave()
+		if e.dir, err = e.openParent(path.Dir(at)); err != nil {
+			return err
+		}
 	}
-	defer dir.Close()
-	fd, name := int(dir.Fd()), path.Base(at)
+	fd, name := int(e.dir.Fd()), path.Base(at)
 	switch h.Typeflag {
 	case tar.TypeDir:
 		err = e.makeDir(fd, name, at, h)
 	case tar.TypeReg:
 		err = e.writeFile(fd, name, h, content)
 	case tar.TypeSymlink:
-		if err = remove(fd, name); err == nil {
-			err = errors.Join(unix.Symlinkat(h.Linkname, fd, name), e.setOwner(fd, name, h))
-			if err == nil && e.all {
-				err = setTime(fd, name, h.ModTime, unix.AT_SYMLINK_NOFOLLOW)
-			}
-		}
+		err = e.symlink(fd, name, h)
 	case tar.TypeLink:
 		err = e.link(fd, name, e.pathOf(h.Linkname))
 	}
@@ -158,7 +169,7 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, content)
+	_, err = copyContent(f, content)
 	err = errors.Join(err, e.setAttributes(f, h))
 	return errors.Join(err, f.Close())
 }
@@ -166,6 +177,9 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 func (e *extractor) create(dir int, name string) (*os.File, error) {
 	found := e.existing
 	if found == nil {
+		if f, err := createNew(dir, name); !errors.Is(err, unix.EEXIST) {
+			return f, err
+		}
 		if fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0); err == nil {
 			found = os.NewFile(uintptr(fd), name)
 			defer found.Close()
@@ -174,7 +188,7 @@ func (e *extractor) create(dir int, name string) (*os.File, error) {
 	if found != nil {
 		if s, err := stat(found); err != nil {
 			return nil, err
-		} else if isKind(s, unix.S_IFREG) {
+		} else if isKind(s, unix.S_IFREG) && !e.replaces {
 			f, err := reopen(found, unix.O_WRONLY|unix.O_TRUNC)
 			if !errors.Is(err, unix.ETXTBSY) { // a running program gets a new file
 				return f, err
@@ -184,6 +198,10 @@ func (e *extractor) create(dir int, name string) (*os.File, error) {
 			return nil, err
 		}
 	}
+	return createNew(dir, name)
+}
+
+func createNew(dir int, name string) (*os.File, error) {
 	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, err
@@ -201,6 +219,19 @@ func remove(dir int, name string) error {
 		return errors.New("it exists and is a directory")
 	}
 	return err
+}
+
+func (e *extractor) symlink(dir int, name string, h *tar.Header) error {
+	if err := remove(dir, name); err != nil {
+		return err
+	}
+	if err := unix.Symlinkat(h.Linkname, dir, name); err != nil {
+		return err
+	}
+	if err := e.setOwner(dir, name, h); err != nil || !e.all {
+		return err
+	}
+	return unix.UtimesNanoAt(dir, name, new(timesOf(h))[:], unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // link gives another name to a file that the archive contains.
@@ -238,12 +269,24 @@ func (e *extractor) setAttributes(f *os.File, h *tar.Header) error {
 	if e.all {
 		err = errors.Join(err, setExtended(f, h))
 	}
-	return errors.Join(err, unix.Fchmod(int(f.Fd()), e.mode(h)), setTime(unix.AT_FDCWD, fmt.Sprintf("/proc/self/fd/%d", f.Fd()), h.ModTime, 0))
+	return errors.Join(err, unix.Fchmod(int(f.Fd()), e.mode(h)), futimens(f, timesOf(h)))
 }
 
-func setTime(dir int, name string, at time.Time, flags int) error {
-	t := unix.NsecToTimespec(at.UnixNano())
-	return unix.UtimesNanoAt(dir, name, []unix.Timespec{t, t}, flags)
+// timesOf returns the times of the last access and of the last change of an entry.
+func timesOf(h *tar.Header) [2]unix.Timespec {
+	accessed := h.ModTime
+	if h.AccessTime.After(accessed) {
+		accessed = h.AccessTime
+	}
+	return [2]unix.Timespec{unix.NsecToTimespec(accessed.UnixNano()), unix.NsecToTimespec(h.ModTime.UnixNano())}
+}
+
+// futimens sets the times of an open file. Package unix does that only through a path in /proc, which is slower.
+func futimens(f *os.File, times [2]unix.Timespec) error {
+	if _, _, errno := unix.Syscall6(unix.SYS_UTIMENSAT, f.Fd(), 0, uintptr(unsafe.Pointer(&times)), 0, 0, 0); errno != 0 { //nolint:gosec // the kernel only reads it
+		return errno
+	}
+	return nil
 }
 
 func (e *extractor) setOwner(dir int, name string, h *tar.Header) error {

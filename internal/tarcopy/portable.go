@@ -39,11 +39,7 @@ func (Portable) Archive(to io.Writer, name string, follow bool, begin func(Sourc
 	if err := begin(source); err != nil {
 		return err
 	}
-	w := tar.NewWriter(to)
-	if err := addPath(w, file, source.Name, info); err != nil {
-		return err
-	}
-	return w.Close()
+	return writeArchive(to, func(w *tar.Writer) error { return addPath(w, file, source.Name, info) })
 }
 
 func isSpecial(info fs.FileInfo) bool {

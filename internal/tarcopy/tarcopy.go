@@ -4,20 +4,22 @@
 // One side calls [Tree.Archive] and the other one [Tree.Extract]. Either can be a host or the root
 // directory of a container, whose processes may change files at the same time and may be hostile.
 // A Tree needs Linux; a client on another system uses [Portable] for its own files. A [Child] copies
-// within the limits of a container.
+// within the limits of a container. [Tree.ExtractLayer] writes the layer of an image with the same code.
 //
 // Invariants: a path in a container never leads outside of the container, whatever its links
 // contain. An archive is written only below the destination. Devices, pipes and sockets are never
-// opened, copied or created.
+// opened, copied or created, except for the whiteouts of a layer.
 package tarcopy
 
 import (
 	"archive/tar"
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"path"
 	"strings"
+	"sync"
 )
 
 // The places of a tree, for [At].
@@ -124,7 +126,7 @@ func (n naming) pathOf(entry string) string {
 
 // eachEntry calls extract for the entries of an archive, which must be that of source unless that is nil.
 func eachEntry(from io.Reader, source *Source, extract func(*tar.Header, io.Reader) error) error {
-	archive := tar.NewReader(from)
+	archive := tar.NewReader(bufio.NewReaderSize(from, partSize))
 	for first := true; ; first = false {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -144,13 +146,39 @@ func eachEntry(from io.Reader, source *Source, extract func(*tar.Header, io.Read
 	}
 }
 
+// partSize is the size of the reads and writes of a copy. Without a buffer, each header and each padding would be a message or
+// a system call.
+const partSize = 64 << 10
+
+var parts = sync.Pool{New: func() any { return new([partSize]byte) }}
+
+// copyContent is [io.Copy] without a new buffer for each file.
+func copyContent(to io.Writer, from io.Reader) (int64, error) {
+	part := parts.Get().(*[partSize]byte) //nolint:forcetypeassert // the pool has no other type
+	defer parts.Put(part)
+	return io.CopyBuffer(struct{ io.Writer }{to}, from, part[:]) // the ReadFrom of a file would allocate its own buffer
+}
+
+// writeArchive writes the entries that add produces, and the end of the archive.
+func writeArchive(to io.Writer, add func(*tar.Writer) error) error {
+	buffered := bufio.NewWriterSize(to, partSize)
+	w := tar.NewWriter(buffered)
+	if err := add(w); err != nil {
+		return err
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
 // writeEntry writes a header, and as much content as that states.
 func writeEntry(w *tar.Writer, h *tar.Header, content io.Reader) error {
 	if err := w.WriteHeader(h); err != nil {
 		return err
 	}
-	n, err := io.CopyN(w, content, h.Size)
-	if errors.Is(err, io.EOF) {
+	n, err := copyContent(w, io.LimitReader(content, h.Size))
+	if err == nil && n < h.Size {
 		return fmt.Errorf("%s has become shorter while it was read: %d bytes instead of %d", h.Name, n, h.Size)
 	}
 	return err

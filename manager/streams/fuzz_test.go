@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -15,7 +16,13 @@ type oneMessage struct {
 	message *dispatchv1.ConnectRequest
 }
 
-func (m oneMessage) Recv() (*dispatchv1.ConnectRequest, error) { return m.message, nil }
+func (m oneMessage) RecvMsg(to any) error {
+	encoded, err := rpc.Encode(m.message)
+	if err != nil {
+		return err
+	}
+	return encoded.Decode(to)
+}
 
 // FuzzAgentMessages checks that a manager reads any message of an agent, and that an error of the
 // agent never looks like a result.

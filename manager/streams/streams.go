@@ -177,36 +177,40 @@ func (s *Server) Call(ctx context.Context, node id.ID, kind dispatchv1.StreamKin
 	return nodeError(str.node, "sent no answer")
 }
 
-// Send sends the next message to the handler. It waits while the handler does not read.
-func (s *Stream) Send(m proto.Message) error {
-	data, err := proto.Marshal(m)
+// Send sends the next message to the handler. It waits while the handler does not read. m is a protobuf message, or an
+// *[rpc.Encoded] that passes unchanged.
+func (s *Stream) Send(m any) error {
+	encoded, err := rpc.Encode(m)
 	if err != nil {
 		return err
 	}
-	return s.send(&dispatchv1.ConnectResponse{Data: data})
+	return s.send(encoded.Wrap(rpc.DataField))
 }
 
-func (s *Stream) send(m *dispatchv1.ConnectResponse) error {
-	if err := s.conn.Send(m); err != nil {
+func (s *Stream) send(m any) error {
+	if err := s.conn.SendMsg(m); err != nil {
 		return s.reason()
 	}
 	return nil
 }
 
-// Recv stores the handler's next message in m. It returns io.EOF when the handler has ended,
-// or the handler's error.
-func (s *Stream) Recv(m proto.Message) error {
+// Recv stores the handler's next message in m, which has a type as for Send. It returns io.EOF when the handler has ended, or the
+// handler's error.
+func (s *Stream) Recv(m any) error {
 	for {
-		req, err := s.conn.Recv()
-		switch {
+		var encoded rpc.Encoded
+		var other dispatchv1.ConnectRequest
+		switch err := s.conn.RecvMsg(&encoded); {
 		case errors.Is(err, io.EOF):
 			return io.EOF
 		case err != nil:
 			return s.reason()
-		case req.GetError() != nil:
-			return handlerError(req.GetError())
-		case req.Data != nil:
-			return proto.Unmarshal(req.GetData(), m)
+		case encoded.Unwrap(rpc.DataField):
+			return encoded.Decode(m)
+		case encoded.Decode(&other) != nil, other.Data != nil: // data is always alone in its message
+			return nodeError(s.node, "has sent an invalid message")
+		case other.GetError() != nil:
+			return handlerError(other.GetError())
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (s *Server) CopyFrom(msg *controlv1.CopyFromRequest, client grpc.ServerStre
 		return err
 	}
 	defer node.Close()
-	return forwardBack(node, client.Send)
+	return relayAnswers(node, client)
 }
 
 // CopyTo writes files of the client into a task.
@@ -51,6 +51,6 @@ func (s *Server) CopyTo(client grpc.BidiStreamingServer[controlv1.CopyToRequest,
 		return err
 	}
 	defer node.Close()
-	go forward(client.Recv, node) // ends with the client's stream
-	return forwardBack(node, client.Send)
+	go relayRequests(client, node) // ends with the client's stream
+	return relayAnswers(node, client)
 }

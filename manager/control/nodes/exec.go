@@ -2,8 +2,6 @@ package nodes
 
 import (
 	"context"
-	"errors"
-	"io"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
@@ -41,8 +39,8 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 		return err
 	}
 	defer node.Close()
-	go forward(client.Recv, node) // ends with the client's stream
-	return forwardBack(node, client.Send)
+	go relayRequests(client, node) // ends with the client's stream
+	return relayAnswers(node, client)
 }
 
 func checkExec(start *controlv1.ExecStart) error {
@@ -85,39 +83,4 @@ func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req p
 		return nil, err
 	}
 	return s.cfg.OpenNode(ctx, t.Node, kind, req)
-}
-
-// forward sends the client's messages to a node until one of the streams ends.
-func forward[M any, P interface {
-	*M
-	proto.Message
-}](recv func() (P, error), node Stream) {
-	for {
-		m, err := recv()
-		if errors.Is(err, io.EOF) {
-			return // the client sends nothing more and still reads
-		}
-		if err != nil || node.Send(m) != nil {
-			node.Close()
-			return
-		}
-	}
-}
-
-// forwardBack sends the messages of a node to the client until the node has sent everything.
-func forwardBack[M any, P interface {
-	*M
-	proto.Message
-}](node Stream, send func(P) error) error {
-	for {
-		m := P(new(M))
-		if err := node.Recv(m); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		if err := send(m); err != nil {
-			return err
-		}
-	}
 }

@@ -41,9 +41,29 @@ func (c *execClient) Recv() (*controlv1.ExecRequest, error) {
 	}
 }
 
-func (c *execClient) Send(m *controlv1.ExecResponse) error {
-	c.answers = append(c.answers, m)
-	return nil
+func (c *execClient) RecvMsg(to any) error {
+	m, err := c.Recv()
+	if err != nil {
+		return err
+	}
+	return transmit(m, to)
+}
+
+func (c *execClient) Send(m *controlv1.ExecResponse) error { return c.SendMsg(m) }
+
+func (c *execClient) SendMsg(m any) error {
+	answer := &controlv1.ExecResponse{}
+	c.answers = append(c.answers, answer)
+	return transmit(m, answer)
+}
+
+// transmit passes a message as gRPC does.
+func transmit(from, to any) error {
+	encoded, err := rpc.Encode(from)
+	if err != nil {
+		return err
+	}
+	return encoded.Decode(to)
 }
 
 // catNode is an agent whose program returns its input and ends with it.
@@ -53,12 +73,14 @@ type catNode struct {
 	closed   bool
 }
 
-func (n *catNode) Send(m proto.Message) error {
-	n.received <- m.(*controlv1.ExecRequest)
-	return nil
+func (n *catNode) Send(m any) error {
+	request := &controlv1.ExecRequest{}
+	err := transmit(m, request)
+	n.received <- request
+	return err
 }
 
-func (n *catNode) Recv(m proto.Message) error {
+func (n *catNode) Recv(m any) error {
 	if n.ended {
 		return io.EOF
 	}
@@ -67,8 +89,7 @@ func (n *catNode) Recv(m proto.Message) error {
 	if got.GetStdinClosed() {
 		answer, n.ended = &controlv1.ExecResponse{Exit: &controlv1.ExecExit{Code: 3}}, true
 	}
-	proto.Merge(m, answer)
-	return nil
+	return transmit(answer, m)
 }
 
 func (n *catNode) Close() { n.closed = true }

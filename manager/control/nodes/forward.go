@@ -32,8 +32,8 @@ func (s *Server) Forward(client grpc.BidiStreamingServer[controlv1.ForwardReques
 		return err
 	}
 	defer node.Close()
-	go forward(client.Recv, node) // ends with the client's stream
-	return forwardBack(node, client.Send)
+	go relayRequests(client, node) // ends with the client's stream
+	return relayAnswers(node, client)
 }
 
 // resolveForward checks the first message of a client, and returns its start with the id of the chosen task.

@@ -47,7 +47,7 @@ type nodeWithLogs struct {
 
 func (n *nodeWithLogs) Close() {}
 
-func (n *nodeWithLogs) Recv(m proto.Message) error {
+func (n *nodeWithLogs) Recv(m any) error {
 	resp := m.(*localv1.ReadLogsResponse)
 	if !n.sent {
 		n.sent = true
@@ -69,7 +69,7 @@ func (n *nodeWithLogs) Recv(m proto.Message) error {
 	}
 }
 
-func (*nodeWithLogs) Send(proto.Message) error { return errors.New("a reader of logs sends nothing") }
+func (*nodeWithLogs) Send(any) error { return errors.New("a reader of logs sends nothing") }
 
 func newLogNodes(t *testing.T) *logNodes {
 	t.Helper()

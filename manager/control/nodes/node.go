@@ -29,8 +29,8 @@ func (s *Server) LoadImage(client grpc.BidiStreamingServer[controlv1.LoadImageRe
 		return err
 	}
 	defer node.Close()
-	go forward(client.Recv, node) // ends with the client's stream
-	return forwardBack(node, client.Send)
+	go relayRequests(client, node) // ends with the client's stream
+	return relayAnswers(node, client)
 }
 
 // ReadNodeReport sends the part of a node for a support file to the client.
@@ -41,7 +41,7 @@ func (s *Server) ReadNodeReport(msg *controlv1.ReadNodeReportRequest, client grp
 		return err
 	}
 	defer node.Close()
-	return forwardBack(node, func(m *localv1.ReadReportResponse) error {
+	return eachAnswer(node, func(m *localv1.ReadReportResponse) error {
 		return client.Send(&controlv1.ReadNodeReportResponse{Report: m})
 	})
 }

@@ -25,8 +25,9 @@ import (
 // A Stream is a connection to the agent of a node. One goroutine may call Send while another
 // one calls Recv. Recv returns io.EOF when the agent has sent everything.
 type Stream interface {
-	Send(m proto.Message) error
-	Recv(m proto.Message) error
+	// Send and Recv take a protobuf message or an *rpc.Encoded.
+	Send(m any) error
+	Recv(m any) error
 	Close()
 }
 

@@ -55,13 +55,13 @@ type oneValue struct {
 
 func (*oneValue) Close() {}
 
-func (o *oneValue) Recv(m proto.Message) error {
+func (o *oneValue) Recv(m any) error {
 	if o.sent {
 		<-o.done
 		return io.EOF
 	}
 	o.sent = true
-	proto.Merge(m, &controlv1.NodeStatsResponse{Node: &controlv1.NodeUsage{Node: num(99).Bytes(), Memory: 7}})
+	proto.Merge(m.(proto.Message), &controlv1.NodeStatsResponse{Node: &controlv1.NodeUsage{Node: num(99).Bytes(), Memory: 7}})
 	return nil
 }
 
