@@ -119,6 +119,7 @@ func (c *controller) withImage(ctx context.Context, tmpl *modelv1.TaskTemplate, 
 	if c.spec.HasTeam() {
 		ctx = rpc.WithTeams(ctx, []string{c.spec.Team().GetName()})
 	}
+	ctx = exec.WithEarlyUnpack(ctx, c.spec.UnpacksEarly)
 	for try := 1; ; try++ {
 		img, err := c.keptImage(ctx)
 		if errdefs.IsNotFound(err) {

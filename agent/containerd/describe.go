@@ -66,7 +66,7 @@ func (r *Runtime) versions(ctx context.Context) (string, error) {
 	return versions, nil
 }
 
-// ignoresSyncLayers reports whether a version of containerd is known to be older than the option syncLayers.
+// ignoresSyncLayers reports whether a version of containerd is known to be older than the option with which it syncs the layers that it unpacks.
 func ignoresSyncLayers(version string) bool {
 	var major, minor, patch int
 	n, _ := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)

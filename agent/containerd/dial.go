@@ -56,12 +56,16 @@ var unboundedCalls = map[string]bool{
 // errCallTimeout is the cause of a context that withCallTimeout ended.
 var errCallTimeout = errors.New("no answer in time")
 
+// writeBuffer lets a part of a layer reach containerd with one system call.
+const writeBuffer = 256 << 10
+
 // dial returns a connection that is restored within a second after containerd is back.
 func dial(address string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithAuthority("localhost"),
 		grpc.WithContextDialer(dialSocket),
+		grpc.WithWriteBufferSize(writeBuffer),
 		grpc.WithChainUnaryInterceptor(limitEndingCalls(), withCallTimeout, withSilentShims),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},

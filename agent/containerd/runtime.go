@@ -171,7 +171,7 @@ type Runtime struct {
 	detached   sync.WaitGroup // of the goroutines that wait for detached processes
 	devices    *devices.Offers
 	discardLog *log.Entry
-	warnedOld  sync.Once       // about a containerd that ignores syncLayers of package images
+	warnedOld  sync.Once       // about a containerd that does not sync layers
 	former     []formerProcess // found before this runtime starts any
 
 	chosenSnapshotter atomic.Pointer[string] // see snapshotter

@@ -41,6 +41,8 @@ type Spec struct {
 	// RegistryAuth is the secret login for the registry of the template's image. It is
 	// shared and must not be changed; nil if there is none.
 	RegistryAuth *modelv1.RegistryAuth
+	// UnpacksEarly is the value of [WithEarlyUnpack] for the pull of the image.
+	UnpacksEarly bool
 	// Pins has the pinned volumes of the task, by name.
 	Pins map[string]Pin
 	// ClusterVolumes has the ids of the cluster volumes of the task, by name.

@@ -381,7 +381,7 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		Pins: pinsOf(a.assignment), ReadFile: w.fileReader(t), Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
 		History:      w.currentHistory,
-		Assigned:     w.assignedSpec, ClusterVolumes: clusterVolumesOf(a.assignment),
+		Assigned:     w.assignedSpec, ClusterVolumes: clusterVolumesOf(a.assignment), UnpacksEarly: a.assignment.GetUnpacksEarly(),
 	}
 }
 

@@ -35,11 +35,14 @@ func Mode(trust *modelv1.ImageTrust) string {
 	switch {
 	case trust.GetEnforce():
 		return "enforce"
-	case len(trust.GetRules()) > 0:
+	case !IsOff(trust):
 		return "warn"
 	}
 	return "off"
 }
+
+// IsOff reports whether the swarm neither has rules nor enforces them.
+func IsOff(trust *modelv1.ImageTrust) bool { return !trust.GetEnforce() && len(trust.GetRules()) == 0 }
 
 // edit returns a copy of trust, and the position of the rule with a pattern.
 func edit(trust *modelv1.ImageTrust, text string) (next *modelv1.ImageTrust, pattern string, at int, found bool, err error) {

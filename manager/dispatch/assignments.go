@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/store"
@@ -129,6 +130,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: onlyContinues(snap, t),
 		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t), MustBeReachable: snap.MustBeReachable(t),
+		UnpacksEarly: canStart(t) && imagetrust.IsOff(snap.Cluster().GetImageTrust()),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
 	// The template of an ended task may be deleted, but the node has what it needs.

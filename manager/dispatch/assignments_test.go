@@ -220,3 +220,21 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 		t.Errorf("after the restore, the tasks that only continue are %v, want %v", got, want)
 	}
 }
+
+func TestATaskIsUnpackedEarlyOnlyInASwarmWithoutRules(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, _ *manager) {
+		r.service()
+		r.task(10, 1)
+		a := leader.open(ctx, t, 1, opening(1))
+		without := a.nextAssignments().GetPut()[0].GetUnpacksEarly()
+		c := proto.CloneOf(r.Snapshot().Cluster())
+		c.ImageTrust = &modelv1.ImageTrust{Rules: []*modelv1.ImageRule{{Pattern: "*"}}}
+		r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+		r.task(11, 1)
+		next := a.until("the second task", func(m *dispatchv1.SessionResponse) bool { return len(m.GetAssignments().GetPut()) > 0 })
+		if with := next.GetAssignments().GetPut()[0].GetUnpacksEarly(); !without || with {
+			t.Errorf("early without rules: %t, with a rule: %t; want only the first", without, with)
+		}
+	})
+}

@@ -101,7 +101,7 @@ func (s *Store) makeBackupImage(ctx context.Context, files []imageFile, version,
 		return nil, err
 	}
 	img := client.NewImageWithPlatform(s.client, rec, runnable)
-	if err := img.Unpack(ctx, snapshotter, syncLayers); err != nil {
+	if err := s.unpackStored(ctx, img, snapshotter); err != nil {
 		return nil, err
 	}
 	s.cfg.Log.InfoContext(ctx, "image made", slog.String("image", rec.Name), slog.Duration("took", time.Since(begin)))

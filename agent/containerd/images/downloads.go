@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -89,8 +88,7 @@ type download struct {
 	image string
 
 	mu sync.Mutex // guards layers
-	// layers contains the layers that the pull fetches, by the name under which containerd writes
-	// them. containerd starts with all of them at once.
+	// layers contains the layers that the pull fetches, by the name under which containerd writes them.
 	layers map[string]layer
 }
 
@@ -99,24 +97,19 @@ type layer struct {
 	done bool
 }
 
-// follow returns a handler that records the layers that next fetches.
-func (d *download) follow(next images.Handler) images.Handler {
-	return images.HandlerFunc(func(ctx context.Context, desc imagespec.Descriptor) ([]imagespec.Descriptor, error) {
-		if !images.IsLayerType(desc.MediaType) {
-			return fetchMetadata(ctx, next, desc)
-		}
-		name := remotes.MakeRefKey(ctx, desc)
-		d.set(name, layer{size: desc.Size})
-		children, err := next.Handle(ctx, desc)
-		d.set(name, layer{size: desc.Size, done: err == nil})
-		return children, err
-	})
+// Expect adds a layer to the total of the pull. A layer of an earlier attempt keeps its progress.
+func (d *download) Expect(ctx context.Context, desc imagespec.Descriptor) { d.record(ctx, desc, false) }
+
+// Received counts a layer as complete.
+func (d *download) Received(ctx context.Context, desc imagespec.Descriptor) {
+	d.record(ctx, desc, true)
 }
 
-func (d *download) set(name string, l layer) {
+func (d *download) record(ctx context.Context, desc imagespec.Descriptor, done bool) {
+	name := remotes.MakeRefKey(ctx, desc)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.layers[name] = l
+	d.layers[name] = layer{size: desc.Size, done: done || d.layers[name].done}
 }
 
 // progress returns the progress of the pull. written has the bytes of unfinished layers, by name.

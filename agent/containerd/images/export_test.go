@@ -33,6 +33,16 @@ func (s *Store) PullSpareWithUsage(ctx context.Context, ref string, service id.I
 	return s.pullSpare(ctx, ref, service, auth, usage)
 }
 
+// PullWaiters returns the number of callers that wait for pulls.
+func (s *Store) PullWaiters() (n int) {
+	s.pulls.mu.Lock()
+	defer s.pulls.mu.Unlock()
+	for _, p := range s.pulls.running {
+		n += p.waiters
+	}
+	return n
+}
+
 // HostVariant returns the variant of the platform of this host, such as "v3".
 func HostVariant() string { return hostPlatform().Variant }
 

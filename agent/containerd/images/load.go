@@ -235,7 +235,7 @@ func (s *Store) unpackLoaded(ctx context.Context, rec images.Image) error {
 	if err != nil {
 		return err
 	}
-	if err := img.Unpack(ctx, snapshotter, syncLayers); err != nil {
+	if err := s.unpackStored(ctx, img, snapshotter); err != nil {
 		return imageError(rec.Name, err)
 	}
 	return nil

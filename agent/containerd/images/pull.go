@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
-	"github.com/containerd/containerd/v2/core/diff"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
@@ -22,11 +21,6 @@ import (
 	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// syncLayers makes containerd write the files of each layer to the disk before it records the
-// layer as unpacked. Without it, a power failure soon after the pull leaves a complete image
-// with empty files.
-var syncLayers = client.WithUnpackApplyOpts(diff.WithSyncFs(true))
 
 // ImageFor returns the unpacked image ref for a task of a service. It uses a local image without
 // checking whether the tag has changed in the registry. While the registry is away, the result
@@ -110,7 +104,12 @@ func (s *Store) present(ctx context.Context, ref, snapshotter string) (client.Im
 	case !available:
 		return nil, fmt.Errorf("image %s: parts of it are missing: %w", ref, errdefs.ErrNotFound)
 	}
-	if err := img.Unpack(ctx, snapshotter, syncLayers); err != nil {
+	ctx, release, err := s.lease(ctx, nil)
+	if err != nil {
+		return nil, imageError(ref, err)
+	}
+	defer release()
+	if err := s.unpackStored(ctx, img, snapshotter); err != nil {
 		return nil, imageError(ref, err)
 	}
 	return img, nil
@@ -169,14 +168,12 @@ func (s *Store) pullOnce(ctx context.Context, progress *download, creds credenti
 	if creds.ofService() {
 		labels[labelServices] = privateImage
 	}
+	layers := &layerSource{Resolver: s.resolver(ctx, creds), download: progress, store: s}
 	_, err := s.client.Pull(ctx, progress.image,
-		client.WithResolver(s.resolver(ctx, creds)),
+		client.WithResolver(layers),
 		client.WithPlatformMatcher(runnable),
 		client.WithPullLabels(labels),
-		client.WithPullUnpack,
-		client.WithPullSnapshotter(snapshotter),
-		client.WithUnpackOpts([]client.UnpackOpt{syncLayers}),
-		client.WithImageHandlerWrapper(func(fetch images.Handler) images.Handler { return progress.follow(limitParts(fetch)) }))
+		client.WithImageHandlerWrapper(func(fetch images.Handler) images.Handler { return layers.unpacking(limitParts(fetch), snapshotter) }))
 	return err
 }
 

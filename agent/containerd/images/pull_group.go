@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 )
 
@@ -90,14 +91,16 @@ func (g *pullGroup) leave(key string, p *pull, cause error) {
 	p.cancel(cause)
 }
 
-// waiters returns the number of callers that wait for work.
-func (g *pullGroup) waiters() (n int) {
+// runsOtherThan reports whether work runs whose key does not begin with prefix.
+func (g *pullGroup) runsOtherThan(prefix string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, p := range g.running {
-		n += p.waiters
+	for key := range g.running {
+		if !strings.HasPrefix(key, prefix) {
+			return true
+		}
 	}
-	return n
+	return false
 }
 
 // close cancels all work and waits for its end.

@@ -87,7 +87,8 @@ func (s *Store) registryHosts(ctx context.Context, creds credentials, last *last
 		Credentials: creds.forHost,
 		UpdateClient: func(c *http.Client) error {
 			if t, ok := c.Transport.(*http.Transport); ok { // else a copy of a client that already has the limits
-				c.Transport = noRetryTransport{allowed.screen(t), &s.limits, creds.digest()}
+				c.Transport = noRetryTransport{rangeTransport{allowed.screen(t)}, &s.limits, creds.digest()}
+				t.MaxIdleConnsPerHost = splitConnections
 				setTimeouts(t)
 			}
 			return nil

@@ -51,7 +51,7 @@ func (s *Store) isSpare(name string) bool {
 
 // PullSpare pulls an image so that a task of the service can later start without the registry. auth may be nil.
 //
-// The pull does not start or continue while a task pulls an image: the error is then [exec.ErrTaskPulls]. It also ends if the disk
+// The pull does not start or continue while a task pulls another image: the error is then [exec.ErrTaskPulls]. It also ends if the disk
 // is above the limit for spare images and no unused image is left to remove: the error is then [exec.ErrNoRoom].
 func (s *Store) PullSpare(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth) error {
 	return s.pullSpare(ctx, ref, service, auth, s.scarcerUsage)
@@ -60,7 +60,7 @@ func (s *Store) PullSpare(ctx context.Context, ref string, service id.ID, auth *
 // pullSpare is PullSpare with a function that returns the usage of the disk.
 func (s *Store) pullSpare(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth, usage diskUsage) error {
 	ctx = s.runtime.WithNamespace(ctx)
-	if s.pulls.waiters() > 0 {
+	if s.pullsOtherThan(ref) {
 		return exec.ErrTaskPulls
 	}
 	usedBefore, err := s.makeRoom(ctx, usage)
@@ -75,8 +75,14 @@ func (s *Store) pullSpare(ctx context.Context, ref string, service id.ID, auth *
 		return err
 	}
 	defer release()
+	yieldToTasks := func() error {
+		if s.pullsOtherThan(ref) {
+			return exec.ErrSpareYielded
+		}
+		return nil
+	}
 	// Each check has its own watcher, because the removal of an image can take seconds.
-	err = watched(ctx, diskInterval, s.yieldToTasks, func(ctx context.Context) error {
+	err = watched(ctx, diskInterval, yieldToTasks, func(ctx context.Context) error {
 		hasRoom := func() error { _, err := s.makeRoom(ctx, usage); return err }
 		return watched(ctx, diskInterval, hasRoom, func(ctx context.Context) error {
 			img, pulled, err := s.pullMissing(ctx, ref, auth)
@@ -96,14 +102,8 @@ func (s *Store) pullSpare(ctx context.Context, ref string, service id.ID, auth *
 	return err
 }
 
-// yieldToTasks returns an error if a caller other than the one spare pull waits for an image. If a task waits for the same image,
-// the download continues for that task.
-func (s *Store) yieldToTasks() error {
-	if s.pulls.waiters() > 1 {
-		return exec.ErrSpareYielded
-	}
-	return nil
-}
+// pullsOtherThan reports whether another image than ref is being pulled. A task that needs ref shares the download instead.
+func (s *Store) pullsOtherThan(ref string) bool { return s.pulls.runsOtherThan(ref + " ") }
 
 // spareLimit returns the disk usage in percent up to which the node pulls spare images. The margin keeps a spare image from
 // starting the cleanup that would remove it.

@@ -143,9 +143,9 @@ func TestATaskContinuesTheSparePullOfItsImage(t *testing.T) {
 	go func() { spareEnded <- th.runtime.PullSpareWithUsage(th.ctx, image, id.New(), nil, emptyDisk) }()
 	th.eventually("the spare pull downloads", func() bool { return begun.Load() > 0 })
 	go func() { prepared <- th.runtime.Task(th.spec(imageTemplate(image))).Prepare(th.ctx) }()
-	<-spareEnded
+	th.eventually("the task waits for the pull", func() bool { return th.runtime.PullWaiters() == 2 })
 	close(release)
-	th.must(<-prepared)
+	th.must(errors.Join(<-spareEnded, <-prepared))
 	if _, failed := th.runtime.PullStats(); failed > 0 {
 		t.Errorf("%d pulls were cancelled, want the task to continue the first one", failed)
 	}

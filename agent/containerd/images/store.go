@@ -12,13 +12,13 @@
 // If img has another name than ref, the runtime locks that name too.
 //
 // This package does not know tasks or containers. Package agent/containerd creates them, and reports through [Runtime] which
-// images they need. Package internal/imagetrust judges the signatures.
+// images they need. Package agent/containerd/unpack turns layers into snapshots, and package internal/imagetrust judges the signatures.
 //
 // Invariants:
 //   - The Store does not remove an image that is locked, or that the runtime reports as running.
 //   - The automatic cleanup removes only images that the Store has pulled or made, because no registry may have the others.
 //   - An image that was pulled with the login of a service is given to another service only if that service may pull it too.
-//   - The pull of a spare image ends when a task pulls an image, or when the disk is above the limit for spare images.
+//   - The pull of a spare image ends when a task pulls another image, or when the disk is above the limit for spare images.
 //   - A login is sent only for the registry that it belongs to, never to a mirror. Errors and logs do not contain passwords,
 //     tokens or signed URLs.
 //   - All state that must outlive this process is in containerd, in the labels of images and leases.
@@ -34,6 +34,7 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/agent/containerd/unpack"
 	"github.com/skep-project/skep/internal/keylock"
 	"github.com/skep-project/skep/internal/meter"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -89,6 +90,8 @@ type Store struct {
 	changes   keylock.Locks // by image: held while its services change, or while the backup image is made
 	pulls     pullGroup
 	downloads downloads
+	unpacker  *unpack.Unpacker
+	splits    chan struct{} // has an element for each download that uses ranges
 	helpers   chan struct{} // has an element for each running credential helper
 	limits    rateLimits
 	platforms knownPlatforms
@@ -106,6 +109,7 @@ type Store struct {
 func New(c *client.Client, runtime Runtime, cfg Config) *Store {
 	return &Store{
 		cfg: cfg, client: c, runtime: runtime, helpers: make(chan struct{}, maxHelpers), changed: make(chan struct{}, 1), cleanupInterval: cleanupInterval,
+		unpacker: unpack.New(c, cfg.Log), splits: make(chan struct{}, maxSplits),
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 const (
 	BinDir     = hosts.BinDir
 	BootIDFile = hosts.BootIDFile
+	HostDir    = hosts.HostDir
 	StateDir   = hosts.StateDir
 )
 

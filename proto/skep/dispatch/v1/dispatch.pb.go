@@ -2450,8 +2450,10 @@ type Assignment struct {
 	// The task belongs to an update that must keep the port of its HTTP or TCP check reachable. An answer on loopback alone
 	// does not make the task healthy.
 	MustBeReachable bool `protobuf:"varint,12,opt,name=must_be_reachable,json=mustBeReachable,proto3" json:"must_be_reachable,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The node may unpack a layer of the image before it knows the digest. False if the swarm has rules for trusted images.
+	UnpacksEarly  bool `protobuf:"varint,13,opt,name=unpacks_early,json=unpacksEarly,proto3" json:"unpacks_early,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -2564,6 +2566,13 @@ func (x *Assignment) GetClusterVolumes() map[string][]byte {
 func (x *Assignment) GetMustBeReachable() bool {
 	if x != nil {
 		return x.MustBeReachable
+	}
+	return false
+}
+
+func (x *Assignment) GetUnpacksEarly() bool {
+	if x != nil {
+		return x.UnpacksEarly
 	}
 	return false
 }
@@ -3413,7 +3422,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\xba\x04\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\xdf\x04\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3429,7 +3438,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"stop_grace\x18\n" +
 	" \x01(\x03R\tstopGrace\x12Y\n" +
 	"\x0fcluster_volumes\x18\v \x03(\v20.skep.dispatch.v1.Assignment.ClusterVolumesEntryR\x0eclusterVolumes\x12*\n" +
-	"\x11must_be_reachable\x18\f \x01(\bR\x0fmustBeReachable\x1aA\n" +
+	"\x11must_be_reachable\x18\f \x01(\bR\x0fmustBeReachable\x12#\n" +
+	"\runpacks_early\x18\r \x01(\bR\funpacksEarly\x1aA\n" +
 	"\x13ClusterVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x03\n" +

@@ -22,7 +22,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// SpareImages is the complete list of the images that a node keeps for services that run on another node.
+// SpareImages is the complete list of the images that a node keeps for services that run on another node, and for the
+// next steps of updates.
 type SpareImages struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*SpareImage          `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
@@ -78,7 +79,9 @@ type SpareImage struct {
 	// Credentials for the registry of the image. Only set with pull. The agent keeps them in memory only.
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,4,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// Name of the team of the service. Only set with pull. Empty: the service has no team.
-	Team          string `protobuf:"bytes,5,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,5,opt,name=team,proto3" json:"team,omitempty"`
+	// As in Assignment. Only set with pull.
+	UnpacksEarly  bool `protobuf:"varint,6,opt,name=unpacks_early,json=unpacksEarly,proto3" json:"unpacks_early,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -148,20 +151,28 @@ func (x *SpareImage) GetTeam() string {
 	return ""
 }
 
+func (x *SpareImage) GetUnpacksEarly() bool {
+	if x != nil {
+		return x.UnpacksEarly
+	}
+	return false
+}
+
 var File_skep_dispatch_v1_spare_image_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_spare_image_proto_rawDesc = "" +
 	"\n" +
 	"\"skep/dispatch/v1/spare_image.proto\x12\x10skep.dispatch.v1\x1a\x19skep/model/v1/model.proto\"C\n" +
 	"\vSpareImages\x124\n" +
-	"\x06images\x18\x01 \x03(\v2\x1c.skep.dispatch.v1.SpareImageR\x06images\"\xa6\x01\n" +
+	"\x06images\x18\x01 \x03(\v2\x1c.skep.dispatch.v1.SpareImageR\x06images\"\xcb\x01\n" +
 	"\n" +
 	"SpareImage\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x12\n" +
 	"\x04pull\x18\x03 \x01(\bR\x04pull\x12@\n" +
 	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12\x12\n" +
-	"\x04team\x18\x05 \x01(\tR\x04teamB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
+	"\x04team\x18\x05 \x01(\tR\x04team\x12#\n" +
+	"\runpacks_early\x18\x06 \x01(\bR\funpacksEarlyB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 
 var (
 	file_skep_dispatch_v1_spare_image_proto_rawDescOnce sync.Once
