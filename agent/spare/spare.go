@@ -1,5 +1,6 @@
 // Package spare reports the images of a node to the managers, and pulls the spare images that they ask for. A spare image lets
-// the node take over a service that runs on only one other node, also while the registry is unreachable.
+// the node take over a service that runs on only one other node, also while the registry is unreachable. The managers ask in the
+// same way for the new image of an update, before the node's task has its turn.
 //
 // The agent creates a [Keeper] with [New], runs it, passes each list of the managers to [Keeper.Set], and adds
 // [Keeper.Inventory] to the description of the node. The managers choose the nodes. The runtime protects the disk and the
@@ -42,8 +43,8 @@ const (
 	listTimeout = 30 * time.Second
 	// reportPause is the shortest time between two inventories, because the leader writes each new one to the log.
 	reportPause = 2 * time.Second
-	// settleTime is the time between a request and its first pull. The managers withdraw a request that was only due to a late
-	// report, for example about an image that was loaded from an archive.
+	// settleTime is the time between a request and the first pull of an image without a digest. The managers withdraw a request that
+	// was only due to a late report about a loaded image, for whose name the registry can have another image.
 	settleTime = 5 * time.Second
 	// busyPause is the pause while tasks pull images.
 	busyPause = 2 * time.Second
@@ -148,7 +149,11 @@ func (k *Keeper) Set(list *dispatchv1.SpareImages) {
 			continue
 		}
 		registry, _, _ := strings.Cut(img.GetImage(), "/") // the managers store complete names
-		k.pulls = append(k.pulls, &pull{asked: img, service: service, query: query, registry: registry, askedAt: time.Now(), retry: retry{at: time.Now().Add(settleTime)}})
+		first := retry{at: time.Now()}
+		if !strings.Contains(img.GetImage(), "@") {
+			first.at = first.at.Add(settleTime)
+		}
+		k.pulls = append(k.pulls, &pull{asked: img, service: service, query: query, registry: registry, askedAt: time.Now(), retry: first})
 	}
 	for _, p := range former {
 		if p.cancel != nil {
@@ -282,6 +287,7 @@ func (k *Keeper) attempt(ctx context.Context, p *pull) time.Duration {
 	if team := p.asked.GetTeam(); team != "" {
 		ctx = rpc.WithTeams(ctx, []string{team})
 	}
+	ctx = exec.WithEarlyUnpack(ctx, p.asked.GetUnpacksEarly())
 	err := k.runtime.PullSpare(ctx, p.asked.GetImage(), p.service, p.asked.GetRegistryAuth())
 	pause, isNewFault := k.record(p, err, ctx.Err() != nil)
 	if isNewFault {

@@ -123,6 +123,20 @@ func TestAnImageThatDisappearsIsPulledAgain(t *testing.T) {
 	})
 }
 
+func TestOnlyAnImageWithADigestIsPulledAtOnce(t *testing.T) {
+	withKeeper(t, func(t *testing.T, k *Keeper, f *fakeRuntime) {
+		for want, image := range []string{"registry.test/a:1", "registry.test/a:1@sha256:0123"} {
+			k.Set(asking(image))
+			pass(time.Millisecond)
+			f.with(func() {
+				if f.attempts != want {
+					t.Errorf("%s: %d pulls have begun, want %d", image, f.attempts, want)
+				}
+			})
+		}
+	})
+}
+
 func TestAWithdrawnRequestEndsItsPull(t *testing.T) {
 	withKeeper(t, func(t *testing.T, k *Keeper, f *fakeRuntime) {
 		k.Set(asking("registry.test/a"))

@@ -47,7 +47,7 @@ type Config struct {
 	Raft Raft
 	// Managers returns the list of managers to which agents may connect.
 	Managers func(*store.Snapshot) *cav1.ManagerList
-	// SpareImages returns the images that each node keeps for services on other nodes.
+	// SpareImages returns the images that each node keeps for updates and for services on other nodes.
 	SpareImages func(*store.Snapshot) map[id.ID]*dispatchv1.SpareImages
 	// Hello returns the first message of this manager on every stream.
 	Hello func() *rpcv1.Hello

@@ -75,26 +75,18 @@ func (l *spareLists) set(snap *store.Snapshot, planned map[id.ID]*dispatchv1.Spa
 // updateSpareLists plans the spare images after each change until ctx ends. The plan depends only on the state, so each manager
 // computes it for its own sessions, and it is not stored.
 func (s *Server) updateSpareLists(ctx context.Context) error {
-	settings := s.cfg.Store.Watch(store.Key{Kind: store.KindCluster})
-	defer settings.Close()
-	objects := s.cfg.Store.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode},
-		store.Key{Kind: store.KindTeam}, store.Key{Kind: store.KindVolume}, store.Key{Kind: store.KindClusterVolume})
-	defer objects.Close()
+	changes := s.cfg.Store.Watch(store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask},
+		store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindTeam}, store.Key{Kind: store.KindVolume}, store.Key{Kind: store.KindClusterVolume})
+	defer changes.Close()
 	for {
-		settings.Take()
-		objects.Take()
+		changes.Take()
 		snap, began := s.cfg.Store.Snapshot(), time.Now()
 		s.spares.set(snap, s.cfg.SpareImages(snap))
-		var objectsChanged <-chan struct{}
-		if snap.Cluster().GetSpec().GetSpareImages() {
-			objectsChanged = objects.C()
-			wait.Sleep(ctx, min(max(sparePause, sparePauseFactor*time.Since(began)), maxSparePause))
-		}
+		wait.Sleep(ctx, min(max(sparePause, sparePauseFactor*time.Since(began)), maxSparePause))
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-settings.C():
-		case <-objectsChanged:
+		case <-changes.C():
 		}
 	}
 }

@@ -73,14 +73,16 @@ func keepsSpares(snap *store.Snapshot) bool {
 	return snap.Cluster().GetSpec().GetSpareImages()
 }
 
-// SpareImages returns the images that each node must keep for services on other nodes. Only a node that must pull an image gets
-// the credentials for it.
+// SpareImages returns the images that each node must keep: for the next steps of updates, and for services on other nodes. Only a
+// node that must pull an image gets the credentials for it.
 func SpareImages(snap *store.Snapshot) map[id.ID]*dispatchv1.SpareImages {
-	if !keepsSpares(snap) {
-		return nil
-	}
 	lists, sizes := make(map[id.ID]*dispatchv1.SpareImages), make(map[id.ID]int)
-	add := func(node id.ID, img *dispatchv1.SpareImage) {
+	add := func(node, service id.ID, image string, pull bool) {
+		img := &dispatchv1.SpareImage{Service: service.Bytes(), Image: image, Pull: pull}
+		if pull {
+			img.RegistryAuth, img.Team = registryAuth(snap.Service(service), image), snap.TeamOfService(service).GetSpec().GetName()
+			img.UnpacksEarly = imagetrust.IsOff(snap.Cluster().GetImageTrust())
+		}
 		size := sizes[node] + proto.Size(img)
 		if size > maxSpareBytes {
 			return
@@ -90,15 +92,18 @@ func SpareImages(snap *store.Snapshot) map[id.ID]*dispatchv1.SpareImages {
 		}
 		lists[node].Images = append(lists[node].Images, img)
 	}
+	for _, u := range upcomingImages(snap) {
+		add(u.node, u.service, u.image, u.pull)
+	}
+	if !keepsSpares(snap) {
+		return lists
+	}
 	for _, s := range Spares(snap) {
 		if !s.Holder.IsZero() {
-			add(s.Holder, &dispatchv1.SpareImage{Service: s.Service.Bytes(), Image: s.Image})
+			add(s.Holder, s.Service, s.Image, false)
 		}
 		for _, p := range s.Pulls {
-			add(p.Node, &dispatchv1.SpareImage{
-				Service: s.Service.Bytes(), Image: s.Image, Pull: true,
-				RegistryAuth: registryAuth(snap.Service(s.Service), s.Image), Team: snap.TeamOfService(s.Service).GetSpec().GetName(),
-			})
+			add(p.Node, s.Service, s.Image, true)
 		}
 	}
 	return lists
