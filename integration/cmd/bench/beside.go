@@ -57,6 +57,15 @@ func besideRows() map[string]target {
 	})
 }
 
+// besideTargets returns the rows of both engines for each metric, and the row of their ratio with its highest value.
+func besideTargets(ratios map[string]float64) map[string]target {
+	rows := map[string]target{}
+	for metric, most := range ratios {
+		rows[docker.row(metric)], rows[skep.row(metric)], rows[metric+againstDocker] = none, none, atMost(most)
+	}
+	return rows
+}
+
 // A figure is one measured value. If there is none, absent states why.
 type figure struct {
 	value   float64 // the mean of the samples

@@ -20,11 +20,7 @@ const (
 const promptProgram = `sh -c 'trap exit TERM; sleep 1000000 & wait'`
 
 func waitRows() map[string]target {
-	rows := map[string]target{updateFive + againstDocker: atMost(0.5), drainFive + againstDocker: atMost(0.5), deployFirst + againstDocker: atMost(0.67)}
-	for _, metric := range []string{updateFive, drainFive, deployFirst} {
-		rows[docker.row(metric)], rows[skep.row(metric)] = none, none
-	}
-	return rows
+	return besideTargets(map[string]float64{updateFive: 0.5, drainFive: 0.5, deployFirst: 0.67})
 }
 
 // everydayWaits measures commands whose time is mostly that of the engine's own pauses, with default settings.

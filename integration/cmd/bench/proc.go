@@ -58,9 +58,12 @@ func usageOf(pid int) (u usage, err error) {
 	return u, err
 }
 
+// resetPeak is the value for the file clear_refs that resets the peak memory of a process.
+const resetPeak = "5"
+
 // markPeak resets the peak memory of a process.
 func markPeak(pid int) error {
-	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0)
 }
 
 // number reads the number after a name in a file of names and numbers.

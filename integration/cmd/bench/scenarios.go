@@ -77,6 +77,8 @@ var scenarios = []scenario{
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
 	{name: "stack", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: unchangedStack, rows: stackRows()},
 	{name: "waits", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: everydayWaits, rows: waitRows()},
+	{name: "pulls", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: coldPulls, rows: pullRows()},
+	{name: "copies", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: copies, rows: copyRows()},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
 		others: []string{"stack 3m", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }

@@ -89,15 +89,19 @@ func writeCompressed(path string, layer v1.Layer) error {
 	return errors.Join(err, out.Close())
 }
 
+// downloadAlone is downloadPackages for a system without installed packages, so it also downloads those that this machine has.
+func downloadAlone(ctx context.Context, dir string, names []string) ([]string, error) {
+	status := filepath.Join(dir, "status")
+	if err := os.WriteFile(status, nil, 0o644); err != nil {
+		return nil, err
+	}
+	return downloadPackages(ctx, dir, names, "-o", "Dir::State::status="+status, "-o", "Dir::State::extended_states="+status+"-extended")
+}
+
 // unpack downloads a Debian package and everything that it depends on, and unpacks their files to the
 // directory root in dir.
 func unpack(ctx context.Context, dir, name string) error {
-	// apt also downloads the packages that this machine has, because it sees no installed package.
-	status := filepath.Join(dir, "status")
-	if err := os.WriteFile(status, nil, 0o644); err != nil {
-		return err
-	}
-	packages, err := downloadPackages(ctx, dir, []string{name}, "-o", "Dir::State::status="+status, "-o", "Dir::State::extended_states="+status+"-extended")
+	packages, err := downloadAlone(ctx, dir, []string{name})
 	if err != nil {
 		return err
 	}

@@ -33,18 +33,19 @@ type registryServer struct {
 	server  *http.Server
 	guard   *authn.Basic // the accepted login; nil: no login needed
 	layers  *layerGate   // nil for the registry of stand-ins
+	files   *layerFiles  // likewise
 	done    sync.WaitGroup
 }
 
 // serveRegistry starts a registry on the gateway and pushes the image alpine under each name. Its
 // goroutine ends with Close.
 func serveRegistry(ctx context.Context, address netip.AddrPort, guard *authn.Basic, names ...string) (*registryServer, error) {
-	layers := &layerGate{}
-	r, err := startRegistry(address, func(next http.Handler) http.Handler { return layers.handler(guarded(next, guard)) })
+	layers, files := &layerGate{}, &layerFiles{}
+	r, err := startRegistry(address, func(next http.Handler) http.Handler { return files.handler(layers.handler(guarded(next, guard))) })
 	if err != nil {
 		return nil, err
 	}
-	r.guard, r.layers = guard, layers
+	r.guard, r.layers, r.files = guard, layers, files
 	image, err := alpine(ctx)
 	if err == nil {
 		err = r.push(ctx, image, names...)
