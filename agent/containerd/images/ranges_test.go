@@ -2,6 +2,7 @@ package images
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net/http"
@@ -33,6 +34,9 @@ type layerStore struct {
 func (s *layerStore) RoundTrip(req *http.Request) (*http.Response, error) {
 	time.Sleep(30 * time.Millisecond)
 	w := httptest.NewRecorder()
+	if req.Header.Get("Range") == "bytes=0-" { // some registries and proxies refuse it
+		return nil, errors.New("an open range from the beginning")
+	}
 	if req.URL.Host != "store.test" {
 		s.atRegistry.Add(1)
 		http.Redirect(w, req, "https://store.test/layer?signature=x", http.StatusTemporaryRedirect)
