@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -161,5 +162,26 @@ func TestBalanceServicesReportsTheMovesThatDoNotFit(t *testing.T) {
 	}
 	if started := len(w.View("web").GetService().GetMoves()); started != maxServiceMoves || len(resp.GetMoves()) != started || resp.GetRemaining() != 7 {
 		t.Errorf("%d moves started, %d in the response, %d remain; want %d, %d and 7", started, len(resp.GetMoves()), resp.GetRemaining(), maxServiceMoves, maxServiceMoves)
+	}
+}
+
+func TestTheMovesOfAFewLargeServicesDoNotFitIntoOneEntry(t *testing.T) {
+	t.Parallel()
+	w := unevenWorld(t)
+	resp := &controlv1.BalanceServicesResponse{}
+	for _, name := range []string{"a", "b", "c"} {
+		req := web()
+		req.Spec.Name, req.Spec.Ports = name, nil
+		w.Create(req)
+		svc := proto.CloneOf(w.View(name).GetService())
+		svc.Spec.Labels = map[string]string{"large": strings.Repeat("x", maxMovedBytes*2/5)}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
+		resp.Moves = append(resp.Moves, &controlv1.TaskMoveView{Service: svc.GetId(), Task: num(22).Bytes(), To: num(3).Bytes()})
+	}
+	if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return startMoves(tx, resp) }); err != nil {
+		t.Fatal(err)
+	}
+	if last := w.View("c").GetService().GetMoves(); len(resp.GetMoves()) != 2 || resp.GetRemaining() != 1 || len(last) > 0 {
+		t.Errorf("%d moves started, %d remain, and the last service has %d; want 2, 1 and none", len(resp.GetMoves()), resp.GetRemaining(), len(last))
 	}
 }

@@ -3,6 +3,7 @@ package networks
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -108,4 +109,27 @@ func TestAnAnswerDoesNotConfirmALaterChange(t *testing.T) {
 		}
 		wantUnconfirmed(t, s, "after an answer about the former port", 1)
 	})
+}
+
+func TestAFewLargeServicesAreConfirmedInSeveralEntries(t *testing.T) {
+	t.Parallel()
+	s, db, l := storetest.New()
+	const services = 5
+	ops := putNodeIn(1, modelv1.NodeState_NODE_STATE_READY)
+	for n := range uint64(services) {
+		op := putUnconfirmed(80, 1)
+		op.GetPutService().Id = num(10 + n).Bytes()
+		op.GetPutService().Spec.Labels = map[string]string{"large": strings.Repeat("x", maxConfirmedBytes*2/5)}
+		ops = append(ops, op)
+	}
+	if err := l.Do(ops...); err != nil {
+		t.Fatal(err)
+	}
+	before := s.Snapshot().Index()
+	err := ConfirmPorts(t.Context(), db, func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+		return errdefs.ErrNotImplemented // confirms all services
+	})
+	if entries, left := s.Snapshot().Index()-before, len(questionsAboutPorts(s.Snapshot())); err != nil || entries != 3 || left > 0 {
+		t.Errorf("got %v, %d entries and %d unconfirmed nodes; want 3 entries for %d services, of which two fit into one", err, entries, left, services)
+	}
 }
