@@ -170,6 +170,9 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 		return err
 	}
 	_, err = copyContent(f, content)
+	if ofFile, is := err.(*os.PathError); is && ofFile.Path == f.Name() { //nolint:errorlint // only the write; the caller names the file
+		err = ofFile.Err
+	}
 	err = errors.Join(err, e.setAttributes(f, h))
 	return errors.Join(err, f.Close())
 }

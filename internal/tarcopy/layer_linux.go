@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -90,6 +91,9 @@ func (e *layerExtractor) extractEntry(h *tar.Header, content io.Reader) error {
 func checkUsual(h *tar.Header) error {
 	if latest := time.Unix(0, math.MaxInt64); h.ModTime.Unix() < 0 || h.ModTime.After(latest) || h.AccessTime.After(latest) {
 		return errors.New("its time is out of range")
+	}
+	if h.Typeflag == tar.TypeLink && slices.Contains(strings.Split(h.Linkname, "/"), "..") { // containerd follows the links before it
+		return errors.New(`its target has ".."`)
 	}
 	for key := range h.PAXRecords {
 		switch {

@@ -2,12 +2,15 @@ package images
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/platforms"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/agent/containerd/unpack"
@@ -44,11 +47,17 @@ func (s *layerSource) unpacking(fetch images.Handler, snapshotter string) images
 		if err != nil || !images.IsManifestType(desc.MediaType) {
 			return children, err
 		}
+		if len(children) == 0 { // fetch leaves out the parts for other platforms
+			return nil, fmt.Errorf("its manifest has no config for %s", platforms.Format(hostPlatform()))
+		}
 		img := unpack.Image{Config: children[0], Layers: children[1:], Source: s, Early: exec.UnpacksEarly(ctx)}
 		if _, err := fetchMetadata(ctx, fetch, img.Config); err != nil {
 			return nil, err
 		}
 		for _, child := range img.Layers {
+			if images.IsManifestType(child.MediaType) || images.IsIndexType(child.MediaType) {
+				return nil, errors.New("its manifest names another manifest as a layer")
+			}
 			if !images.IsLayerType(child.MediaType) {
 				others = append(others, child)
 			}

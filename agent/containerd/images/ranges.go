@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -35,14 +36,23 @@ type rangeTransport struct{ http.RoundTripper }
 type splitBodyKey struct{}
 
 func (t rangeTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := t.RoundTripper.RoundTrip(req)
-	if body, wants := req.Context().Value(splitBodyKey{}).(*splitBody); wants {
-		body.origin = nil // the layer is the last answer, after tokens and redirects
-		if err == nil && resp.StatusCode < http.StatusMultipleChoices && resp.Header.Get("Accept-Ranges") == "bytes" && resp.Header.Get("Content-Encoding") == "" {
-			body.origin = &origin{t.RoundTripper, req}
-		}
+	body, isForLayer := req.Context().Value(splitBodyKey{}).(*splitBody)
+	if !isForLayer {
+		return t.RoundTripper.RoundTrip(req)
 	}
-	return resp, err
+	if rest := req.Header.Get("Range"); strings.HasSuffix(rest, "-") { // some hosts serve only closed ranges
+		req = req.Clone(req.Context())
+		req.Header.Set("Range", fmt.Sprint(rest, body.size-1))
+	}
+	body.origin = nil // the layer is the last answer, after tokens and redirects
+	resp, err := t.RoundTripper.RoundTrip(req)
+	if err != nil || resp.StatusCode >= http.StatusMultipleChoices {
+		return resp, err
+	}
+	if resp.Header.Get("Accept-Ranges") == "bytes" && resp.Header.Get("Content-Encoding") == "" {
+		body.origin = &origin{t.RoundTripper, req}
+	}
+	return resp, nil
 }
 
 // An origin is the request that has returned a layer. Ranges repeat it, so they go to the registry's store and not to the registry.

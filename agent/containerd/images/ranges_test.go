@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,7 +24,7 @@ import (
 type layerStore struct {
 	layer                    []byte
 	connectionRate, linkRate float64
-	// answerRange changes the answer to the request for the nth closed range. It may be nil.
+	// answerRange changes the answer to the request for the nth range of a split. It may be nil.
 	answerRange  func(n int32, resp *http.Response)
 	offersRanges bool
 
@@ -34,8 +35,8 @@ type layerStore struct {
 func (s *layerStore) RoundTrip(req *http.Request) (*http.Response, error) {
 	time.Sleep(30 * time.Millisecond)
 	w := httptest.NewRecorder()
-	if req.Header.Get("Range") == "bytes=0-" { // some registries and proxies refuse it
-		return nil, errors.New("an open range from the beginning")
+	if strings.HasSuffix(req.Header.Get("Range"), "-") {
+		return nil, errors.New("this registry serves only closed ranges")
 	}
 	if req.URL.Host != "store.test" {
 		s.atRegistry.Add(1)
@@ -48,7 +49,7 @@ func (s *layerStore) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !s.offersRanges {
 		resp.Header.Del("Accept-Ranges")
 	}
-	if span := req.Header.Get("Range"); span != "" && span[len(span)-1] != '-' {
+	if resp.ContentLength <= rangeSize {
 		if n := s.ranges.Add(1); s.answerRange != nil {
 			s.answerRange(n, resp)
 		}

@@ -2,6 +2,7 @@ package unpack
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -45,7 +46,7 @@ func memoryFor(blob imagespec.Descriptor) int64 {
 
 // extract writes the files of a layer to a snapshot without a parent. It returns nil only if the uncompressed layer has the right
 // digest and the files are on the disk. early means that the digest of blob is not known yet.
-func extract(l layer, mounts []mount.Mount, blob *bufio.Reader, early bool) error {
+func extract(ctx context.Context, l layer, mounts []mount.Mount, blob *bufio.Reader, early bool) error {
 	if len(mounts) != 1 || mounts[0].Type != "bind" {
 		return errors.New("its snapshot is not a directory")
 	}
@@ -65,6 +66,7 @@ func extract(l layer, mounts []mount.Mount, blob *bufio.Reader, early bool) erro
 	}
 	archive := produce(func(w io.Writer) error { return decompress(w, blob, l, limit) })
 	defer archive.end()
+	defer context.AfterFunc(ctx, archive.end)() // a caller cancels when the disk is nearly full
 	if err := tree.ExtractLayer(archive, l.parent == ""); err != nil {
 		return err
 	}

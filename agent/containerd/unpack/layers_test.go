@@ -202,6 +202,7 @@ func FuzzExtractLayer(f *testing.F) {
 	for _, entries := range [][]tar.Header{
 		{dir, {Name: "d/f", Typeflag: tar.TypeReg, Size: 3}, {Name: "g", Typeflag: tar.TypeLink, Linkname: "d/f"}, {Name: "d/f", Typeflag: tar.TypeReg, Size: 1}},
 		{dir, {Name: "d/.wh.f", Typeflag: tar.TypeReg}, {Name: "d/.wh..wh..opq", Typeflag: tar.TypeReg}, dir},
+		{dir, {Name: "d/e/"}, {Name: "x"}, {Name: "d/x", Size: 1}, {Name: "l", Typeflag: tar.TypeSymlink, Linkname: "d/e"}, {Name: "h", Typeflag: tar.TypeLink, Linkname: "l/../x"}},
 		{dir, {Name: "d/.wh...", Typeflag: tar.TypeReg}},
 		{{Name: "../theirs/a", Typeflag: tar.TypeReg, Size: 1}},
 		{{Name: "l", Typeflag: tar.TypeSymlink, Linkname: "../theirs"}, {Name: "l/a", Typeflag: tar.TypeReg, Size: 1}},

@@ -74,7 +74,7 @@ type Unpacker struct {
 	client *client.Client
 	log    *slog.Logger
 	memory *semaphore.Weighted
-	chains keylock.Locks // by the name of a snapshot, so that images with a common base unpack it once
+	works  keylock.Locks // by layer.work, so that images with a common base unpack it once
 }
 
 // New returns an Unpacker. It logs at the level debug why it leaves a layer to containerd.
@@ -99,6 +99,9 @@ type layer struct {
 	below []digest.Digest
 	// snapshot and parent are names of snapshots. parent is empty for the lowest layer.
 	snapshot, parent string
+	// work is equal for two images if they need the same downloads for the snapshot. The name alone would not do: any image can
+	// claim it, and a stalled download would then stop images that have another source.
+	work digest.Digest
 }
 
 // Unpack creates the missing snapshots of an image, and makes containerd keep them as long as the config. ctx must have a
@@ -159,12 +162,16 @@ func layersOf(ctx context.Context, store content.Provider, img Image) ([]layer, 
 	if len(diffs) != len(blobs) {
 		return nil, fmt.Errorf("its manifest has %d layers, and its config has %d", len(blobs), len(diffs))
 	}
-	layers, parent := make([]layer, len(blobs)), ""
+	layers, parent, work := make([]layer, len(blobs)), "", digest.Digest("")
 	for i, chain := range identity.ChainIDs(slices.Clone(diffs)) {
 		if err := diffs[i].Validate(); err != nil { // the lowest one is the name of its snapshot
 			return nil, fmt.Errorf("digest %.100q in its config: %w", diffs[i], err)
 		}
-		layers[i] = layer{Layer: rootfs.Layer{Blob: blobs[i], Diff: imagespec.Descriptor{Digest: diffs[i]}}, below: diffs[:i:i], snapshot: chain.String(), parent: parent}
+		work = digest.FromString(fmt.Sprintln(work, chain, blobs[i].Digest, img.Source == nil))
+		layers[i] = layer{
+			Layer: rootfs.Layer{Blob: blobs[i], Diff: imagespec.Descriptor{Digest: diffs[i]}},
+			below: diffs[:i:i], snapshot: chain.String(), parent: parent, work: work,
+		}
 		parent = chain.String()
 	}
 	return layers, nil
@@ -227,7 +234,7 @@ func (j *job) unpackAll(ctx context.Context, layers []layer) error {
 func (j *job) unpackLayer(ctx context.Context, l layer, memory int64, below <-chan struct{}) error {
 	release := sync.OnceFunc(func() { j.memory.Release(memory) })
 	defer release()
-	unlock, err := j.chains.Lock(ctx, j.snapshotter+" "+l.snapshot)
+	unlock, err := j.works.Lock(ctx, j.snapshotter+" "+l.work.String())
 	if err != nil {
 		return err
 	}
@@ -270,35 +277,36 @@ func (j *job) fetch(ctx context.Context, l layer, early io.Writer) error {
 
 // fetchAndExtract stores a layer, and returns the key of a new snapshot with its files. The key is empty if containerd must
 // unpack the layer.
-func (j *job) fetchAndExtract(ctx context.Context, l layer) (key string, err error) {
+func (j *job) fetchAndExtract(ctx context.Context, l layer) (string, error) {
 	if !j.Early {
 		if err := j.fetch(ctx, l, io.Discard); err != nil {
 			return "", err
 		}
 	}
+	var fetchErr error // final after blob.end
 	blob := produce(func(w io.Writer) error {
 		early := &lossyWriter{to: w}
 		if j.Early {
-			if err = j.fetch(ctx, l, early); err != nil {
-				return err
+			if fetchErr = j.fetch(ctx, l, early); fetchErr != nil {
+				return fetchErr
 			}
 		}
 		return copyStored(w, j.blobs, l.Blob.Digest, early.written)
 	})
-	key = fmt.Sprintf(snapshots.UnpackKeyFormat, id.New(), l.snapshot)
-	mounts, failure := j.snapshots.Prepare(ctx, key, "")
-	if failure == nil {
-		failure = extract(l, mounts, blob.Reader, j.Early)
+	key := fmt.Sprintf(snapshots.UnpackKeyFormat, id.New(), l.snapshot)
+	mounts, err := j.snapshots.Prepare(ctx, key, "")
+	if err == nil {
+		err = extract(ctx, l, mounts, blob.Reader, j.Early)
 	}
-	blob.end() // also waits for the download, and so for err
-	if failure == nil && err == nil {
+	blob.end()
+	if err == nil && fetchErr == nil {
 		return key, nil
 	}
 	j.remove(ctx, key)
-	if err == nil && ctx.Err() == nil {
-		j.log.DebugContext(ctx, "leaving a layer to containerd", slog.String("layer", l.Blob.Digest.String()), slog.Any("err", failure))
+	if fetchErr == nil && ctx.Err() == nil {
+		j.log.DebugContext(ctx, "leaving a layer to containerd", slog.String("layer", l.Blob.Digest.String()), slog.Any("err", err))
 	}
-	return "", err
+	return "", fetchErr
 }
 
 // remove removes an unfinished snapshot, also after the end of ctx.

@@ -10,6 +10,8 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +33,7 @@ import (
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
 	"github.com/skep-project/skep/agent/containerd/unpack"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const overlay = "overlayfs"
@@ -349,5 +352,48 @@ func TestASnapshotterThatCopiesGetsTheLayersInOrder(t *testing.T) {
 	must(t, err)
 	if files := describe(t, mounts[0].Source); len(files) != 2 || files["./b"] == "" {
 		t.Errorf("got %v, want only b", files)
+	}
+}
+
+func TestAStalledDownloadDoesNotStopAnImageWithAnotherSourceForTheSameLayers(t *testing.T) {
+	for _, isStored := range []bool{false, true} {
+		h := newTestHost(t)
+		layers := fileLayers(t, "base", "top")
+		stalled, other := h.image(h.ctx, 1, layers...), h.image(h.ctx, 1, layers...)
+		stalled.Layers[0].Digest = digest.FromString("a blob that only claims to be the base")
+		begun := make(chan struct{}, len(layers))
+		stalled.arrived = func(ctx context.Context, layer imagespec.Descriptor) error {
+			if begun <- struct{}{}; layer.Digest == stalled.Layers[0].Digest {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}
+		ctx, cancel := context.WithCancel(h.ctx)
+		var stalling sync.WaitGroup
+		stalling.Go(func() { _ = h.Unpack(ctx, overlay, stalled.Image) })
+		for range layers {
+			<-begun
+		}
+		if isStored {
+			must(t, errors.Join(other.Fetch(h.ctx, other.Layers[0], io.Discard), other.Fetch(h.ctx, other.Layers[1], io.Discard)))
+			other.Source = nil
+		}
+		if err := h.Unpack(h.ctx, overlay, other.Image); err != nil {
+			t.Errorf("stored: %t; %v", isStored, err)
+		}
+		cancel()
+		stalling.Wait()
+	}
+}
+
+func TestACancelledExtractionStopsWriting(t *testing.T) {
+	testenv.Need(t, testenv.Root)
+	const size = 32 << 20
+	dir, layer := t.TempDir(), archiveOf(t, tar.Header{Name: "a", Typeflag: tar.TypeReg, Size: size})
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := unpack.Extract(ctx, dir, layer)
+	if info, missing := os.Stat(filepath.Join(dir, "a")); err == nil || missing == nil && info.Size() == size {
+		t.Errorf("got %v, want an error before the end of the file", err)
 	}
 }
