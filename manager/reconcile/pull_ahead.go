@@ -14,7 +14,8 @@ import (
 )
 
 // maxPullsAhead limits the nodes that pull ahead from one registry at the same time. A further node begins when one of them has
-// the image. A node whose pull fails keeps its place, so that a registry in trouble does not get more clients.
+// the image. A node whose pull fails keeps its place for that service, so that a registry in trouble does not get more clients,
+// and a service with an expired login does not hold up the others.
 const maxPullsAhead = 8
 
 // An upcomingImage is the image of an update, on a node whose task waits for its turn.
@@ -50,17 +51,21 @@ func upcomingImages(snap *store.Snapshot) (images []upcomingImage) {
 		}
 		query := imagekey.For(image, sp.id)
 		registry, _, _ := strings.Cut(image, "/")
+		failing := 0
 		for _, node := range sp.nodesAwaiting(image) {
 			inventory := sp.inventory(node)
-			has := query.In(inventory)
-			asksRegistry := !has && !query.FaultIn(inventory).GetNoRoom()
-			if asksRegistry && !slices.Contains(clients[registry], node) {
-				if inventory == nil || len(clients[registry]) == maxPullsAhead {
-					continue
-				}
+			switch fault := query.FaultIn(inventory); {
+			case inventory == nil: // the node could not report the end of its pull
+				continue
+			case query.In(inventory), fault.GetNoRoom(), slices.Contains(clients[registry], node):
+			case fault != nil:
+				failing++
+			case len(clients[registry])+failing >= maxPullsAhead:
+				continue
+			default:
 				clients[registry] = append(clients[registry], node)
 			}
-			images = append(images, upcomingImage{node: node, service: sp.id, image: image, pull: !has})
+			images = append(images, upcomingImage{node: node, service: sp.id, image: image, pull: !query.In(inventory)})
 		}
 	}
 	return images

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagekey"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -55,6 +56,34 @@ func TestTheNodesOfAnUpdatePullAheadAFewAtATime(t *testing.T) {
 		f.hang = nil
 		f.settleFor(5 * time.Minute)
 		want("after the update", 0, 0, nil)
+	})
+}
+
+func TestAnUpdateWhosePullsFailDoesNotHoldUpALaterOne(t *testing.T) {
+	const nodes = 2 * maxPullsAhead
+	runCluster(t, nodes, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(2, nodes, nil)
+		tc.beginUpdate(f, nodes, withImage(nextImage))
+		tc.edit(2, withImage(nextImage), nil)
+		f.settleFor(time.Second)
+		failing, _ := tc.spareNodes()
+		for _, n := range failing {
+			tc.describe(n, func(d *modelv1.NodeDescription) {
+				d.Images.Faults = []*modelv1.SpareImageFault{{Key: imagekey.For(nextImage, serviceID(1)).FaultKey()}}
+			})
+		}
+		asked := map[id.ID]bool{}
+		for range 2 { // further nodes begin when the first ones have the image
+			for _, u := range upcomingImages(tc.store.Snapshot()) {
+				if u.service == serviceID(2) && u.pull {
+					asked[u.node] = true
+					tc.describe(int(u.node[15]), func(d *modelv1.NodeDescription) { d.Images.Keys = []uint64{imagekey.Private(nextImage, u.service)} })
+				}
+			}
+		}
+		if len(asked) <= maxPullsAhead {
+			t.Errorf("%d nodes have pulled for the later update, want more than the %d that fail for the first one", len(asked), maxPullsAhead)
+		}
 	})
 }
 
