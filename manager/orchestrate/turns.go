@@ -188,5 +188,8 @@ func (p *planner) awaitsMonitoring() bool {
 	if p.TrustsProof && r.Kind == rollout.Update && isProven {
 		return false
 	}
-	return r.Policy.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED && r.Policy.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE
+	// A second rollback returns to the revision that the first one has left, which may never have worked.
+	undoesRollback := r.Kind == rollout.Rollback && r.InProgress && Baseline(p.svc) != p.svc.GetTarget()
+	isWanted := r.Policy.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED || undoesRollback && !p.proven
+	return isWanted && r.Policy.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE
 }

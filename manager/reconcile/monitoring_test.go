@@ -82,3 +82,32 @@ func TestTheMonitoringContinuesAfterTheProof(t *testing.T) {
 		}
 	})
 }
+
+func TestASecondRollbackTriesTheFailedRevisionInOneSlotFirst(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 4, func(s *modelv1.Service, template *modelv1.TaskTemplate) {
+			byDefault(s, template)
+			s.Spec.Rollback = &modelv1.UpdateConfig{Parallelism: 1, Monitor: int64(5 * time.Second), Wait: modelv1.UpdateWait_UPDATE_WAIT_RUNNING}
+		})
+		f.settleFor(time.Minute)
+		isNew := func(t *store.Task) bool { return running(t) && t.Revision == 2 }
+		crashes := func(when string) {
+			f.settle(synctest.Wait)
+			tasks := tc.tasks(1, isNew)
+			if len(tasks) != 1 {
+				t.Fatalf("%s: %d tasks of the crashing revision run, want 1", when, len(tasks))
+			}
+			tc.report(tasks[0], taskstate.Failed)
+			f.settle(synctest.Wait)
+		}
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		crashes("in the update")
+		tc.rollBack()
+		f.settleFor(time.Minute)
+		tc.rollBack()
+		crashes("in the second rollback")
+		if got := tc.updateState(); got != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED {
+			t.Errorf("the rollback is %v, want it paused", got)
+		}
+	})
+}
