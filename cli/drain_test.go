@@ -170,3 +170,10 @@ func TestADrainDoesNotCallAServiceDownWhoseNextTaskIsAboutToStart(t *testing.T) 
 		s.Want(drainDev01+" --deadline 0", 0, "web has no running task yet, one is starting")
 	})
 }
+
+func TestADrainNamesAReplacementThatFailsAfterItHasTakenOver(t *testing.T) {
+	t.Parallel()
+	withTaskOnDev01(t, "--update-order start-first --stop-grace-period 4s alpine stubborn crash-on-3", func(s *clitest.Swarm) {
+		s.Want(drainDev01, 0, "the successor of web.1 has failed on node dev03")
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/iotest"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
@@ -125,6 +126,18 @@ func TestExecForwardsSignalsAndTheSizeOfTheTerminal(t *testing.T) {
 		if r.Code != 130 || r.Out != "100;101;" || console.raw != 1 || console.restored != 1 {
 			s.Errorf("exit code %d, output %q, terminal %+v, errors %q; want 130, both sizes, and the terminal restored", r.Code, r.Out, console, r.Err)
 		}
+	})
+}
+
+func TestExecFailsIfItCannotReadItsInput(t *testing.T) {
+	t.Parallel()
+	withWebTask(t, func(s *clitest.Swarm) {
+		s.Containers.Programs = map[string]clitest.Program{"psql": func(ctx context.Context, _ *clitest.Process) int32 {
+			<-ctx.Done()
+			return 0
+		}}
+		streams := iostreams.Streams{In: iotest.ErrReader(syscall.EIO)}
+		check(s.T, s.RunIn(s.Context(), streams, "exec", "-i", "web.1", "psql"), 125, "", "read standard input: input/output error")
 	})
 }
 

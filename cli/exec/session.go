@@ -86,9 +86,13 @@ func (s *session) run(ctx context.Context, api *conn.Conn, limit time.Duration) 
 	}
 	go s.sendSignals(inner, signals, end)
 	if s.start.GetStdin() {
-		go s.sendInput(input) // ends at the latest with this process, because a read cannot be interrupted
+		go s.sendInput(input, end) // ends at the latest with this process, because a read cannot be interrupted
 	}
-	return s.receive(first)
+	err = s.receive(first)
+	if cause := context.Cause(inner); err != nil && errors.Is(cause, errInput) {
+		return cause
+	}
+	return err
 }
 
 // open starts the program and returns the first answer.
@@ -159,8 +163,11 @@ func (s *session) send(m *controlv1.ExecRequest) error {
 	return s.stream.Send(m)
 }
 
-// sendInput sends the standard input until it ends or the program has ended.
-func (s *session) sendInput(input io.Reader) {
+var errInput = errors.New("exec: read standard input")
+
+// sendInput sends the standard input until it ends or the program has ended. After an error it calls end, so that the program does
+// not take a part of its input for all of it. A terminal reports its hangup as an error.
+func (s *session) sendInput(input io.Reader, end context.CancelCauseFunc) {
 	data := make([]byte, inputPart)
 	for {
 		n, err := input.Read(data)
@@ -169,6 +176,10 @@ func (s *session) sendInput(input io.Reader) {
 			if s.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
 				return
 			}
+		}
+		if err != nil && !errors.Is(err, io.EOF) && !s.start.GetTerminal() {
+			end(fmt.Errorf("%w: %w", errInput, err))
+			return
 		}
 		if err != nil {
 			_ = s.send(&controlv1.ExecRequest{StdinClosed: true}) // fails if the program has ended

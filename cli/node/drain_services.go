@@ -49,14 +49,14 @@ func (d *drain) readTasks(ctx context.Context) ([]*controlv1.TaskView, error) {
 	return tasks, err
 }
 
-// newFailures returns a warning for each service whose first successor has failed, while the operator can still end the drain.
+// newFailures returns a warning for each service whose first successor has failed, before or after it took over.
 func (d *drain) newFailures(ctx context.Context) (warnings []string) {
 	ctx, stop := context.WithTimeout(ctx, servicesTimeout)
 	defer stop()
 	tasks, _ := d.readTasks(ctx) // the next call tries again
 	for _, v := range tasks {
 		t, service := v.GetTask(), formatter.ID(v.GetTask().GetService())
-		state, ofDrain := t.GetStatus().GetState(), formatter.IsSuccessor(t) && t.GetCreatedIndex() > d.node.GetMeta().GetVersion()
+		state, ofDrain := t.GetStatus().GetState(), t.GetCreatedIndex() > d.node.GetMeta().GetVersion()
 		hasFailed := state == taskstate.Rejected || state == taskstate.Failed || taskstate.IsWithdrawn(t.GetStatus())
 		if ofDrain && hasFailed && !d.services[service] {
 			d.services[service] = true
@@ -83,7 +83,7 @@ func (d *drain) warnOfOutages(ctx context.Context) {
 			warnings, starting = later, still
 		}
 	}
-	d.api.Streams().Warnings(warnings)
+	d.api.Streams().Warnings(append(d.newFailures(ctx), warnings...))
 }
 
 // outages returns a warning for each service without a running task. starting is true if one of them may soon have one.
