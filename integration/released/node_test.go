@@ -68,7 +68,7 @@ func (s *usageStream) Recv(m any) error {
 }
 
 func (*usageStream) Send(any) error { return nil }
-func (*usageStream) Close()                   {}
+func (*usageStream) Close()         {}
 
 // filled sets the empty fields of m, and of the messages in it, and returns m.
 func filled[M proto.Message](m M) M {

@@ -109,7 +109,7 @@ func (w layerWriter) ReadFrom(body io.Reader) (copied int64, err error) {
 			}
 			copied += int64(n)
 		}
-		switch readErr { //nolint:errorlint // a wrapped one is the error of a request, and not the end of the body
+		switch readErr { // a wrapped one is the error of a request, and not the end of the body
 		case nil:
 		case io.EOF, io.ErrUnexpectedEOF:
 			return copied, nil

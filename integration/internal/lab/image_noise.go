@@ -11,7 +11,10 @@ import (
 )
 
 // The image of PushNoise has NoiseLayers layers above alpine, each with NoiseFiles files in a directory /noiseN.
-const NoiseLayers, NoiseFiles = 3, 600
+const (
+	NoiseLayers = 3
+	NoiseFiles  = 600
+)
 
 // PushNoise adds an image with random files to the registry of the lab. Its layers are large enough for HoldLayers. It returns the
 // SHA-256 of "cat /noise*/*".
