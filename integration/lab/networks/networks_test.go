@@ -3,7 +3,9 @@
 package networks
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/internal/testenv"
@@ -11,6 +13,9 @@ import (
 
 func TestNetworks(t *testing.T) {
 	s := newSwarm(t)
+	ctx, stop := context.WithTimeout(t.Context(), 10*time.Minute) // all stories together take more than 4 minutes
+	t.Cleanup(stop)
+	s.Ctx = ctx
 	for _, story := range []struct {
 		name string
 		run  func(*swarm)
