@@ -399,7 +399,7 @@ func (*DialResponse) Descriptor() ([]byte, []int) {
 type ConnectRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Stream []byte                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	// The next message of the handler. Its type depends on the kind of the stream.
+	// The next message of the handler. Its type depends on the kind of the stream. No other field is set with it.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3,oneof" json:"data,omitempty"`
 	// The handler has failed: a google.rpc.Status. Nothing follows.
 	Error         []byte `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
@@ -464,7 +464,7 @@ type ConnectResponse struct {
 	// Set in the first message.
 	Kind StreamKind `protobuf:"varint,1,opt,name=kind,proto3,enum=skep.dispatch.v1.StreamKind" json:"kind,omitempty"`
 	// The request for the handler in the first message, then the next message for it. The
-	// type depends on the kind.
+	// type depends on the kind. Later messages have no other field.
 	Data          []byte `protobuf:"bytes,2,opt,name=data,proto3,oneof" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
