@@ -162,55 +162,86 @@ func (e *extractor) makeDir(dir int, name, at string, h *tar.Header) error {
 	return nil
 }
 
-// writeFile writes a regular file. It replaces the content of an existing one, which can be mounted
-// or have several names.
+// writeFile writes a regular file. If it fails, an existing file has its old content, and a new one is gone.
 func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Reader) error {
-	f, err := e.create(dir, name)
+	if e.existing == nil {
+		if err := e.writeNew(dir, name, h, content); !errors.Is(err, unix.EEXIST) {
+			return err
+		}
+	}
+	if e.replaces {
+		return e.replace(dir, name, h, content)
+	}
+	return afterArrival(content, h.Size, openDir(dir), func(content *io.SectionReader) error {
+		f, err := e.openExisting(dir, name)
+		if errors.Is(err, errNeedsNewFile) {
+			return e.replace(dir, name, h, content)
+		} else if err != nil {
+			return err
+		}
+		if err = overwrite(f, content); err == nil {
+			err = e.setAttributes(f, h)
+		}
+		return errors.Join(err, f.Close())
+	})
+}
+
+func (e *extractor) writeNew(dir int, name string, h *tar.Header, content io.Reader) error {
+	f, err := openDir(dir).create(name)
 	if err != nil {
 		return err
 	}
-	_, err = copyContent(f, content)
-	if ofFile, is := err.(*os.PathError); is && ofFile.Path == f.Name() { //nolint:errorlint // only the write; the caller names the file
-		err = ofFile.Err
+	if err := fill(f, content); err != nil {
+		return errors.Join(err, f.Close(), remove(dir, name))
 	}
-	err = errors.Join(err, e.setAttributes(f, h))
-	return errors.Join(err, f.Close())
+	return errors.Join(e.setAttributes(f, h), f.Close())
 }
 
-func (e *extractor) create(dir int, name string) (*os.File, error) {
+func (e *extractor) replace(dir int, name string, h *tar.Header, content io.Reader) error {
+	if err := remove(dir, name); err != nil {
+		return err
+	}
+	return e.writeNew(dir, name, h, content)
+}
+
+// errNeedsNewFile means that a name belongs to no regular file, or to a program that runs.
+var errNeedsNewFile = errors.New("its content cannot be replaced")
+
+// openExisting opens the file whose content an entry replaces.
+func (e *extractor) openExisting(dir int, name string) (*os.File, error) {
 	found := e.existing
 	if found == nil {
-		if f, err := createNew(dir, name); !errors.Is(err, unix.EEXIST) {
-			return f, err
-		}
-		if fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0); err == nil {
-			found = os.NewFile(uintptr(fd), name)
-			defer found.Close()
-		}
-	}
-	if found != nil {
-		if s, err := stat(found); err != nil {
-			return nil, err
-		} else if isKind(s, unix.S_IFREG) && !e.replaces {
-			f, err := reopen(found, unix.O_WRONLY|unix.O_TRUNC)
-			if !errors.Is(err, unix.ETXTBSY) { // a running program gets a new file
-				return f, err
-			}
-		}
-		if err := remove(dir, name); err != nil {
+		fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+		if err != nil {
 			return nil, err
 		}
+		found = os.NewFile(uintptr(fd), name)
+		defer found.Close()
 	}
-	return createNew(dir, name)
+	if s, err := stat(found); err != nil {
+		return nil, err
+	} else if !isKind(s, unix.S_IFREG) {
+		return nil, errNeedsNewFile
+	}
+	f, err := reopen(found, unix.O_WRONLY)
+	if errors.Is(err, unix.ETXTBSY) {
+		return nil, errNeedsNewFile
+	}
+	return f, err
 }
 
-func createNew(dir int, name string) (*os.File, error) {
-	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+// An openDir is the descriptor of a directory.
+type openDir int
+
+func (d openDir) create(name string) (*os.File, error) {
+	fd, err := unix.Openat(int(d), name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), name), nil
 }
+
+func (d openDir) remove(name string) error { return remove(int(d), name) }
 
 // remove removes a name that is not a directory. It returns nil if there is none.
 func remove(dir int, name string) error {

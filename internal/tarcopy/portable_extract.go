@@ -121,20 +121,53 @@ func (e *portableExtractor) makeDir(at string, h *tar.Header) error {
 	return e.root.Mkdir(at, 0o700)
 }
 
-// writeFile writes a regular file. It replaces the content of an existing one, which can have several names.
+// writeFile writes a regular file. If it fails, an existing file has its old content, and a new one is gone.
 func (e *portableExtractor) writeFile(at string, h *tar.Header, content io.Reader) error {
-	if info, err := e.root.Lstat(at); err != nil || !info.Mode().IsRegular() {
-		if err := e.remove(at); err != nil {
+	dir := dirOfRoot{e.root, path.Dir(at)}
+	existing, err := e.root.Lstat(at)
+	if err != nil {
+		return e.writeNew(dir, at, h, content)
+	}
+	return afterArrival(content, h.Size, dir, func(content *io.SectionReader) error {
+		if !existing.Mode().IsRegular() {
+			return e.writeNew(dir, at, h, content)
+		}
+		f, err := e.root.OpenFile(at, os.O_WRONLY, 0)
+		if err != nil {
 			return err
 		}
+		if err := errors.Join(overwrite(f, content), f.Close()); err != nil {
+			return err
+		}
+		return e.setAttributes(at, h)
+	})
+}
+
+func (e *portableExtractor) writeNew(dir dirOfRoot, at string, h *tar.Header, content io.Reader) error {
+	if err := e.remove(at); err != nil {
+		return err
 	}
-	f, err := e.root.OpenFile(at, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := dir.create(path.Base(at))
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Close(), e.setAttributes(at, h))
+	if err := errors.Join(fill(f, content), f.Close()); err != nil {
+		return errors.Join(err, e.root.Remove(at))
+	}
+	return e.setAttributes(at, h)
 }
+
+// A dirOfRoot is the directory with the given path below a root.
+type dirOfRoot struct {
+	root *os.Root
+	path string
+}
+
+func (d dirOfRoot) create(name string) (*os.File, error) {
+	return d.root.OpenFile(path.Join(d.path, name), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+}
+
+func (d dirOfRoot) remove(name string) error { return d.root.Remove(path.Join(d.path, name)) }
 
 func (e *portableExtractor) makeLink(at string, h *tar.Header) error {
 	switch {

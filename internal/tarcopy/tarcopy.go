@@ -154,7 +154,7 @@ var parts = sync.Pool{New: func() any { return new([partSize]byte) }}
 
 // copyContent is [io.Copy] without a new buffer for each file.
 func copyContent(to io.Writer, from io.Reader) (int64, error) {
-	part := parts.Get().(*[partSize]byte) //nolint:forcetypeassert // the pool has no other type
+	part := parts.Get().(*[partSize]byte)
 	defer parts.Put(part)
 	return io.CopyBuffer(struct{ io.Writer }{to}, from, part[:]) // the ReadFrom of a file would allocate its own buffer
 }
