@@ -107,7 +107,7 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 		p.giveUpKept(s)
 		return
 	case !old.Runs():
-	case p.awaitsProof(old):
+	case p.awaitsProof(old), p.awaitsSteadyTask(old):
 		return
 	case s.Successor.Available() && (p.counts(s.Successor) || p.minimum() == 0 && !s.isLast):
 		if p.triesSuccessor(s) || !p.confirmStop(s) {

@@ -85,6 +85,14 @@ func (p *planner) awaitsProof(t *Task) bool {
 	return hasTarget
 }
 
+// awaitsSteadyTask reports whether t stays on a node that it must leave, because no other task has run for the monitoring time, and sets
+// the wake time. A program that has run for weeks can be unable to start, for example without a server that it needs only then.
+func (p *planner) awaitsSteadyTask(t *Task) bool {
+	isSteady := func(o *Task) bool { return o != t && p.counts(o) && !p.monitors(o.RanAt) }
+	return t.Leaves() && p.counts(t) && p.keepsLast(t) &&
+		!slices.ContainsFunc(p.wanted, func(s *plannedSlot) bool { return isSteady(s.Incumbent) || isSteady(s.Successor) })
+}
+
 // keepExcludedSlots keeps the serving tasks of a global service on the nodes that only the constraints of its target exclude, while
 // no other task can take over.
 func (p *planner) keepExcludedSlots() {

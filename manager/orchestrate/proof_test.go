@@ -15,8 +15,8 @@ func TestTheLastTaskOfAFormerRevisionWaitsForTheProofOfTheTarget(t *testing.T) {
 	for _, tt := range []handoverCase{
 		{name: "it waits", tasks: []Task{newTask(1, 1), fresh, held}},
 		{name: "until the proof", svc: svc(2, updating(), proven), tasks: []Task{newTask(1, 1), fresh, held}, want: "1: stop 1"},
-		{name: "but not in a drain", nodes: nodes(drainFor(60)), tasks: []Task{newTask(1, 1), fresh, newTask(3, 1, heldSuccessor, on(3))}, want: "1: stop 1"},
-		{name: "nor after the end of the update", svc: svc(2, updating(), hasEnded), tasks: []Task{newTask(1, 1), fresh, held}, want: "1: stop 1"},
+		{name: "also in a drain", nodes: nodes(drainFor(60)), tasks: []Task{newTask(1, 1), fresh, newTask(3, 1, heldSuccessor, on(3))}},
+		{name: "but not after the end of the update", svc: svc(2, updating(), hasEnded), tasks: []Task{newTask(1, 1), fresh, held}, want: "1: stop 1"},
 	} {
 		tt.svc = cmp.Or(tt.svc, svc(2, updating()))
 		checkHandover(t, tt)

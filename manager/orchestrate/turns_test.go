@@ -27,9 +27,9 @@ func TestWhichSlotsDelayAnInterruption(t *testing.T) {
 		{name: "a drain waits for a task without proof", svc: svc(2, updating(monitored(30))), nodes: nodes(drainFor(60)),
 			tasks: []Task{newTask(1, 1, updated, on(2)), newTask(2, 2), newTask(4, 2, drainSuccessor)}},
 		{name: "but not after the proof", svc: svc(2, updating(monitored(30)), proven), nodes: nodes(drainFor(60)), want: "2: stop 2",
-			tasks: []Task{newTask(1, 1, updated, on(2)), newTask(2, 2), newTask(4, 2, drainSuccessor)}},
+			tasks: []Task{newTask(1, 1, updated, on(2), ranAgo(30)), newTask(2, 2), newTask(4, 2, drainSuccessor)}},
 		{name: "nor when the update pauses", svc: svc(2, updating(monitored(30))), nodes: nodes(drainFor(60)), state: updatePaused, want: "2: stop 2",
-			tasks: []Task{newTask(1, 1, failedAttempt, replaced), newTask(2, 2), newTask(3, 1, updated, on(2)), newTask(4, 2, drainSuccessor)}},
+			tasks: []Task{newTask(1, 1, failedAttempt, replaced), newTask(2, 2), newTask(3, 1, updated, on(2), ranAgo(30)), newTask(4, 2, drainSuccessor)}},
 		{name: "nor if that task must leave itself", svc: svc(1, updating(monitored(30))), nodes: nodes(drainFor(60)), want: "1: stop 1",
 			tasks: []Task{newTask(1, 1, updated), newTask(3, 1, heldSuccessor, on(2))}},
 	} {

@@ -111,7 +111,7 @@ func TestADrainStopsPinnedTasksAfterTheOthersAndGlobalOnesLast(t *testing.T) {
 		tc.node(1, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_PAUSE })
 		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { makeGlobal(s) })
 		tc.createPinned(2, 1, "db")
-		tc.create(3, 2, nil)
+		tc.create(3, 2, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { s.Spec.Update.Monitor = 0 }) // so no time has to pass
 		f.settle(synctest.Wait)
 		tc.node(1, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_ACTIVE })
 		tc.drainFor(0, time.Hour)

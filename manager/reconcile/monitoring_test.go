@@ -36,8 +36,8 @@ func TestOnlyTheFirstStepWaitsForTheMonitoringUnlessTheServiceNeedsMore(t *testi
 		change        func(*modelv1.ServiceSpec, *modelv1.ContainerSpec)
 		update, drain time.Duration
 	}{
-		{"default settings", func(*modelv1.ServiceSpec, *modelv1.ContainerSpec) {}, 10 * time.Second, 0},
-		{"a delay", func(s *modelv1.ServiceSpec, _ *modelv1.ContainerSpec) { s.Update.Delay = int64(time.Second) }, 13 * time.Second, 4 * time.Second},
+		{"default settings", func(*modelv1.ServiceSpec, *modelv1.ContainerSpec) {}, 10 * time.Second, 5 * time.Second},
+		{"a delay", func(s *modelv1.ServiceSpec, _ *modelv1.ContainerSpec) { s.Update.Delay = int64(time.Second) }, 13 * time.Second, 5 * time.Second},
 		{"an explicit time", func(s *modelv1.ServiceSpec, _ *modelv1.ContainerSpec) { s.MonitorsEachStep = true }, 25 * time.Second, 20 * time.Second},
 		{"a bind mount", func(_ *modelv1.ServiceSpec, c *modelv1.ContainerSpec) {
 			c.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: "/srv", Target: "/data"}}
@@ -52,7 +52,7 @@ func TestOnlyTheFirstStepWaitsForTheMonitoringUnlessTheServiceNeedsMore(t *testi
 				source := tc.tasks(1, running)[0].Node
 				tc.drainFor(0, time.Hour)
 				hasMoved := func(t *store.Task) bool { return running(t) && t.Node != source }
-				if took := f.timeUntil(func() bool { return len(tc.tasks(1, hasMoved)) == 5 }); took != tt.drain {
+				if took := f.timeUntil(func() bool { return len(tc.tasks(1, hasMoved)) == 5 }); took != tt.drain { // the last task waits for the first
 					t.Errorf("the drain took %v, want %v", took, tt.drain)
 				}
 				f.settleFor(time.Minute)
@@ -109,5 +109,31 @@ func TestASecondRollbackTriesTheFailedRevisionInOneSlotFirst(t *testing.T) {
 		if got := tc.updateState(); got != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED {
 			t.Errorf("the rollback is %v, want it paused", got)
 		}
+	})
+}
+
+func TestADrainDoesNotWaitWhileTheServiceHasATaskElsewhere(t *testing.T) {
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 10, byDefault)
+		f.settleFor(time.Minute)
+		tc.drainFor(0, time.Hour)
+		if took := f.timeUntil(func() bool { return len(tc.tasks(1, onNode(1, running))) == 10 }); took != 0 {
+			t.Errorf("the drain took %v, want no wait", took)
+		}
+	})
+}
+
+func TestADrainKeepsTheLastTaskWhileItsReplacementsCrashAfterTheyHaveTakenOver(t *testing.T) {
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 3, byDefault)
+		tc.drainFor(0, time.Hour)
+		for range 60 {
+			f.settle(synctest.Wait)
+			time.Sleep(2 * time.Second)
+			for _, task := range tc.tasks(1, onNode(1, running)) {
+				tc.report(task, taskstate.Failed)
+			}
+		}
+		tc.wantTasks(1, "that still serves", tc.tasks(1, onNode(0, running)))
 	})
 }
