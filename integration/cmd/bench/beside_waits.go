@@ -12,7 +12,7 @@ import (
 // The figures of the scenario waits.
 const (
 	updateFive  = "update of 5 replicas with a check every 2 s"
-	drainFive   = "drain of 5 tasks"
+	drainFive   = "drain of 5 tasks of 15"
 	deployFirst = "first deployment of 10 services in 3 levels"
 )
 
@@ -54,15 +54,17 @@ func (r *rival) update(ctx context.Context) error {
 // drainHost measures until the command has exited and the tasks of the third host run on the others.
 func (r *rival) drainHost(ctx context.Context) error {
 	const set = "node update --availability "
-	err := r.do(ctx, set+"pause m1", set+"pause m2", "service create -q --name moved --replicas 5 "+r.image+" "+promptProgram, set+"active m1", set+"active m2")
-	if err != nil {
+	if err := r.do(ctx, "service create -q --name moved --replicas 15 "+r.image+" "+promptProgram); err != nil {
+		return err
+	}
+	if err := r.awaitLines(ctx, `service ps --format '{{if eq .Node "m3"}}{{.CurrentState}}{{end}}' moved`, "Running", 5); err != nil {
 		return err
 	}
 	began := time.Now()
 	if err := r.do(ctx, set+"drain m3"); err != nil {
 		return err
 	}
-	if err := r.awaitLines(ctx, `service ps --format '{{if ne .Node "m3"}}{{.CurrentState}}{{end}}' moved`, "Running", 5); err != nil {
+	if err := r.awaitLines(ctx, `service ps --format '{{if ne .Node "m3"}}{{.CurrentState}}{{end}}' moved`, "Running", 15); err != nil {
 		return err
 	}
 	r.add(drainFive, "s", time.Since(began).Seconds())
