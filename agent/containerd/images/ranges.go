@@ -90,7 +90,7 @@ func (f splittingFetcher) Fetch(ctx context.Context, desc imagespec.Descriptor) 
 	if err != nil {
 		return nil, err
 	}
-	b.whole = whole.(io.ReadSeekCloser) //nolint:forcetypeassert // containerd resumes downloads in this way
+	b.whole = whole.(io.ReadSeekCloser) // containerd resumes downloads in this way
 	b.ctx, b.cancel = context.WithCancel(ctx)
 	return b, nil
 }
@@ -103,7 +103,7 @@ type splitBody struct {
 	size, offset int64
 
 	splits   chan struct{}
-	ctx      context.Context //nolint:containedctx // of the requests for ranges
+	ctx      context.Context // of the requests for ranges
 	cancel   context.CancelFunc
 	requests sync.WaitGroup
 

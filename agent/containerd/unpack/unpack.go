@@ -74,7 +74,7 @@ type Unpacker struct {
 	client *client.Client
 	log    *slog.Logger
 	memory *semaphore.Weighted
-	works  keylock.Locks // by layer.work, so that images with a common base unpack it once
+	locks  keylock.Locks // by layer.lockKey, so that images with a common base unpack it once
 }
 
 // New returns an Unpacker. It logs at the level debug why it leaves a layer to containerd.
@@ -99,9 +99,9 @@ type layer struct {
 	below []digest.Digest
 	// snapshot and parent are names of snapshots. parent is empty for the lowest layer.
 	snapshot, parent string
-	// work is equal for two images if they need the same downloads for the snapshot. The name alone would not do: any image can
+	// lockKey is equal for two images if they need the same downloads for the snapshot. The name alone would not do: any image can
 	// claim it, and a stalled download would then stop images that have another source.
-	work digest.Digest
+	lockKey digest.Digest
 }
 
 // Unpack creates the missing snapshots of an image, and makes containerd keep them as long as the config. ctx must have a
@@ -162,15 +162,15 @@ func layersOf(ctx context.Context, store content.Provider, img Image) ([]layer, 
 	if len(diffs) != len(blobs) {
 		return nil, fmt.Errorf("its manifest has %d layers, and its config has %d", len(blobs), len(diffs))
 	}
-	layers, parent, work := make([]layer, len(blobs)), "", digest.Digest("")
+	layers, parent, lockKey := make([]layer, len(blobs)), "", digest.Digest("")
 	for i, chain := range identity.ChainIDs(slices.Clone(diffs)) {
 		if err := diffs[i].Validate(); err != nil { // the lowest one is the name of its snapshot
 			return nil, fmt.Errorf("digest %.100q in its config: %w", diffs[i], err)
 		}
-		work = digest.FromString(fmt.Sprintln(work, chain, blobs[i].Digest, img.Source == nil))
+		lockKey = digest.FromString(fmt.Sprintln(lockKey, chain, blobs[i].Digest, img.Source == nil))
 		layers[i] = layer{
 			Layer: rootfs.Layer{Blob: blobs[i], Diff: imagespec.Descriptor{Digest: diffs[i]}},
-			below: diffs[:i:i], snapshot: chain.String(), parent: parent, work: work,
+			below: diffs[:i:i], snapshot: chain.String(), parent: parent, lockKey: lockKey,
 		}
 		parent = chain.String()
 	}
@@ -234,7 +234,7 @@ func (j *job) unpackAll(ctx context.Context, layers []layer) error {
 func (j *job) unpackLayer(ctx context.Context, l layer, memory int64, below <-chan struct{}) error {
 	release := sync.OnceFunc(func() { j.memory.Release(memory) })
 	defer release()
-	unlock, err := j.works.Lock(ctx, j.snapshotter+" "+l.work.String())
+	unlock, err := j.locks.Lock(ctx, j.snapshotter+" "+l.lockKey.String())
 	if err != nil {
 		return err
 	}

@@ -97,7 +97,7 @@ func sampleLayerOf(ctx context.Context, packages []string) (layer sampleLayer, e
 	sum, _, _ := v1.SHA256(strings.NewReader(strings.Join(packages, "\n"))) // a string cannot fail
 	layer.file = filepath.Join(cache, "skep", "lab-images", "sample-"+sum.Hex[:16]+".tar.gz")
 	if known, has := sampleLayers.Load(layer.file); has {
-		return known.(sampleLayer), nil //nolint:forcetypeassert // the map has no other type
+		return known.(sampleLayer), nil // the map has no other type
 	}
 	if _, err := os.Stat(layer.file); errors.Is(err, fs.ErrNotExist) {
 		if err := buildSampleLayer(ctx, layer.file, packages); err != nil {

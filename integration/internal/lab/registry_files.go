@@ -97,13 +97,13 @@ func limiterOf(megabits float64) *rate.Limiter {
 
 type pacedWriter struct {
 	http.ResponseWriter
-	ctx    context.Context //nolint:containedctx // that of the request
+	ctx    context.Context // that of the request
 	limits []*rate.Limiter
 }
 
 // ReadFrom gets the part of a file from [http.ServeContent], and passes the file on so that the kernel sends it.
 func (w pacedWriter) ReadFrom(r io.Reader) (sent int64, err error) {
-	for part := r.(*io.LimitedReader); part.N > 0 && err == nil; { //nolint:forcetypeassert // from io.CopyN
+	for part := r.(*io.LimitedReader); part.N > 0 && err == nil; { // from io.CopyN
 		n := min(part.N, pacedBytes)
 		for _, l := range w.limits {
 			if err := l.WaitN(w.ctx, int(n)); err != nil {
