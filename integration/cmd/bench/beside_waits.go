@@ -33,9 +33,12 @@ func everydayWaits(ctx context.Context, env *environment) error {
 	})
 }
 
-// spreadImage makes each host pull the image.
+// spreadImage makes each host pull the image. The service does not stay, because only Skep's drain would wait for its stop.
 func (r *rival) spreadImage(ctx context.Context) error {
-	return r.do(ctx, "service create -q --name first --mode global "+r.idleTask())
+	if err := r.do(ctx, "service create -q --name first --mode global "+r.idleTask()); err != nil {
+		return err
+	}
+	return r.removeService(ctx, "first")
 }
 
 // update measures the command until it exits. Both engines then have monitored the last task for 5 s.
