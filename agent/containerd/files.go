@@ -47,19 +47,23 @@ func (r *Runtime) writeFiles(s exec.Spec, c *modelv1.ContainerSpec, ns *exec.Net
 	if err != nil {
 		return nil, err
 	}
-	if resolv != "" {
-		mounts = append(mounts, readOnly(resolv, "/etc/resolv.conf"))
-	}
-	return mounts, nil
+	return append(mounts, readOnly(resolv, "/etc/resolv.conf")), nil
 }
 
 // writeChanged writes a file that the container's users can read. It leaves a file with this text alone, so that a created
-// container starts on a full disk.
+// container starts on a full disk. A running container never sees the file empty.
 func writeChanged(path, text string) error {
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
 		return nil
 	}
-	return os.WriteFile(path, []byte(text), 0o644)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteString(text); err == nil {
+		err = f.Truncate(int64(len(text)))
+	}
+	return errors.Join(err, f.Close())
 }
 
 func readOnly(source, target string) specs.Mount {

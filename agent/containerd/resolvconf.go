@@ -13,24 +13,73 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// resolvFile returns the path of the resolv.conf for a container: the host's file if the
-// container uses the host's network without settings of its own, otherwise a file that it
-// writes into dir. The path is empty if the host has no such file.
+// hostResolvConf is the host's file. Programs replace it by a rename, which a mount of it would miss, so containers get a copy.
+const hostResolvConf = "/etc/resolv.conf"
+
+// A container on the host's network has the file ownResolvName beside its resolvName, with only the settings of its service.
+const resolvName, ownResolvName = "resolv.conf", "resolv.own"
+
+// resolvFile writes the resolv.conf for a container into dir, and returns its path.
 func resolvFile(dir string, own *modelv1.DNSConfig, ns *exec.NetworkNamespace) (string, error) {
-	const path = "/etc/resolv.conf"
-	if ns == nil && own == nil {
-		resolv, err := filepath.EvalSymlinks(path)
-		if err != nil {
-			return "", nil
-		}
-		return resolv, nil
-	}
-	host, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	host, err := readResolv(hostResolvConf)
+	if err != nil {
 		return "", err
 	}
-	file := filepath.Join(dir, "resolv.conf")
-	return file, writeChanged(file, resolvConf(string(host), own, ns))
+	file := filepath.Join(dir, resolvName)
+	if ns != nil {
+		return file, writeChanged(file, resolvConf(host, own, ns))
+	}
+	if err := writeChanged(filepath.Join(dir, ownResolvName), ownResolv(own)); err != nil {
+		return "", err
+	}
+	return file, copyResolv(dir, host)
+}
+
+// ownResolv returns the settings of a service in the format of resolv.conf.
+func ownResolv(own *modelv1.DNSConfig) string {
+	return formatResolv(own.GetNameservers(), own.GetSearch(), own.GetOptions())
+}
+
+// readResolv returns the content of the host's file, which may be missing.
+func readResolv(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return string(text), err
+}
+
+// copyResolv writes the resolv.conf of a container on the host's network.
+func copyResolv(dir, host string) error {
+	text, err := os.ReadFile(filepath.Join(dir, ownResolvName))
+	if err != nil {
+		return err
+	}
+	if len(text) > 0 {
+		own := &modelv1.DNSConfig{}
+		own.Nameservers, own.Search, own.Options = parseResolv(string(text))
+		host = resolvConf(host, own, nil)
+	}
+	return writeChanged(filepath.Join(dir, resolvName), host)
+}
+
+// followResolv gives the containers on the host's network the content of the host's file at path, if that differs from last. It returns
+// the content that they have. An empty or missing file is usually about to be written, so it changes nothing.
+func (r *Runtime) followResolv(path, last string) (string, error) {
+	host, err := readResolv(path)
+	if err != nil || host == last || host == "" {
+		return last, err
+	}
+	files, err := fs.Glob(os.DirFS(r.taskDir("")), "*/"+ownResolvName)
+	for _, file := range files {
+		if failed := copyResolv(r.taskDir(filepath.Dir(file)), host); !errors.Is(failed, fs.ErrNotExist) { // the task is being removed
+			err = errors.Join(err, failed)
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	return host, nil
 }
 
 // resolvConf returns a resolv.conf with the service's own settings, and otherwise with those of
@@ -54,6 +103,10 @@ func resolvConf(host string, own *modelv1.DNSConfig, ns *exec.NetworkNamespace) 
 	if ns != nil {
 		nameservers, options = []string{ns.Nameserver.String()}, withNdots(options)
 	}
+	return formatResolv(nameservers, search, options)
+}
+
+func formatResolv(nameservers, search, options []string) string {
 	var out strings.Builder
 	for _, n := range nameservers {
 		out.WriteString("nameserver " + n + "\n")

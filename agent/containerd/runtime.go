@@ -249,11 +249,16 @@ func (r *Runtime) Run(ctx context.Context) error {
 	cleanup.Go(func() { r.watchShortages(ctx) })
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
+	resolv := "" // what the containers on the host's network have
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			var err error
+			if resolv, err = r.followResolv(hostResolvConf, resolv); err != nil {
+				r.cfg.Log.WarnContext(ctx, "copying the host's resolv.conf to containers failed, will retry", slog.Any("err", err))
+			}
 			if err := r.limitTeams(); err != nil { // the start of a task reports it
 				r.cfg.Log.DebugContext(ctx, "adapting the limits of teams failed, will retry", slog.Any("err", err))
 			}
