@@ -11,17 +11,19 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 )
 
-// StopWithHost stops all containers because the host shuts down: those of global services late, node plugins last, each with
-// its own signal and grace period. It returns when they have ended and their states are
+// StopWithHost stops all containers because the host shuts down: those with data after their clients, then those of global services, and node
+// plugins last, each with its own signal and grace period. It returns when they have ended and their states are
 // journaled and reported, or with an error when ctx ends. The worker starts no task after
 // this call.
 func (w *Worker) StopWithHost(ctx context.Context) error {
 	w.mu.Lock()
 	w.hostStops = true
-	var replicated, global, plugins []*running
+	var replicated, withData, global, plugins []*running
 	for _, r := range w.runners {
-		switch {
-		case r.spec.Slot != 0 || !r.runner.Progress().Launched:
+		switch launched := r.runner.Progress().Launched; {
+		case r.spec.Slot != 0 && launched && len(r.spec.Pins)+len(r.spec.ClusterVolumes) > 0:
+			withData = append(withData, r)
+		case r.spec.Slot != 0 || !launched:
 			replicated = append(replicated, r)
 		case r.spec.Template.GetContainer().GetCsiNode() != "":
 			plugins = append(plugins, r)
@@ -29,12 +31,17 @@ func (w *Worker) StopWithHost(ctx context.Context) error {
 			global = append(global, r)
 		}
 	}
+	count := len(w.runners)
 	w.mu.Unlock()
 	w.cfg.ClusterVolumes.StopWithHost()
-	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", len(replicated)+len(global)+len(plugins)))
-	first, cancel := context.WithTimeout(ctx, globalDelayLimit)
+	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", count))
+	beforeGlobal, cancel := context.WithTimeout(ctx, globalDelayLimit)
 	defer cancel()
-	_ = stopRunners(first, replicated) // the next call waits for the rest
+	beforeData, cancel := context.WithTimeout(ctx, dataDelayLimit)
+	defer cancel()
+	_ = stopRunners(beforeData, replicated) // each call also waits for the rest of the one before
+	replicated = append(replicated, withData...)
+	_ = stopRunners(beforeGlobal, replicated)
 	if err := stopRunners(ctx, append(global, replicated...)); err != nil {
 		return err
 	}
@@ -44,8 +51,11 @@ func (w *Worker) StopWithHost(ctx context.Context) error {
 	return w.stopOthers(ctx)
 }
 
-// globalDelayLimit limits how long the tasks of global services outlast the others. The shutdown has a time limit too.
-const globalDelayLimit = 2 * time.Minute
+// These limit how long the tasks with data and those of global services wait for the others. The shutdown has a time limit too.
+const (
+	dataDelayLimit   = 30 * time.Second
+	globalDelayLimit = 2 * time.Minute
+)
 
 func stopRunners(ctx context.Context, all []*running) error {
 	for _, r := range all {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/agent/exec/exectest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 func TestStopWithHostStopsAllContainers(t *testing.T) {
@@ -96,5 +97,24 @@ func TestAHostStopsItsGlobalTasksLast(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.wantLast("at the end", collector, taskstate.Orphaned)
+	})
+}
+
+func TestAHostStopsATaskWithDataAfterItsClients(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.host.SetScript(func(s exec.Spec) exectest.Script {
+			return exectest.Script{StopDelay: time.Duration(1-len(s.Pins)) * 5 * time.Second}
+		})
+		database := id.New()
+		withData := f.put(database, 4, taskstate.Running)
+		withData.Volumes = []*dispatchv1.AssignedVolume{{Name: "db"}}
+		f.apply(f.complete(5, withData, f.put(id.New(), 4, taskstate.Running)))
+		stopped := make(chan error)
+		go func() { stopped <- f.StopWithHost(t.Context()) }()
+		f.wantLast("while the client stops", database, taskstate.Running)
+		if err := <-stopped; err != nil {
+			t.Fatal(err)
+		}
+		f.wantLast("at the end", database, taskstate.Orphaned)
 	})
 }
