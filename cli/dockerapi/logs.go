@@ -20,7 +20,7 @@ import (
 )
 
 // maxLine limits the memory for the parts of a line, and maxParts that for those of all tasks. A line that exceeds
-// one of them is sent as several lines.
+// one of them is sent in pieces, and becomes several lines only if other output comes in between.
 const (
 	maxLine  = 1 << 20
 	maxParts = 8 << 20
@@ -142,6 +142,7 @@ type logWriter struct {
 	tasks                                    map[string]*controlv1.LogTask
 	parts                                    map[logSource][]byte // the beginnings of lines that continue
 	held                                     int                  // bytes in parts
+	open                                     *logSource           // whose line is sent in part; nil if there is none
 }
 
 func (w *logWriter) line(l *localv1.LogLine) {
@@ -157,11 +158,29 @@ func (w *logWriter) line(l *localv1.LogLine) {
 		w.held += len(text)
 		return
 	}
-	payload := append([]byte(w.prefix(l)), append(text, '\n')...)
-	if !w.raw {
-		payload = frame(l.GetStderr(), payload)
+	if w.open == nil || *w.open != from {
+		w.endLine()
+		text = append([]byte(w.prefix(l)), text...)
 	}
-	_, _ = w.w.Write(payload) // fails if the client has disconnected, which ends the stream
+	if w.open = &from; !l.GetPartial() {
+		text, w.open = append(text, '\n'), nil
+	}
+	w.write(from, text)
+}
+
+// endLine ends the line that is sent in part, if there is one.
+func (w *logWriter) endLine() {
+	if w.open != nil {
+		w.write(*w.open, []byte{'\n'})
+		w.open = nil
+	}
+}
+
+func (w *logWriter) write(from logSource, text []byte) {
+	if !w.raw {
+		text = frame(from.stderr, text)
+	}
+	_, _ = w.w.Write(text) // fails if the client has disconnected, which ends the stream
 }
 
 // frame returns output with the header by which clients tell standard output and errors apart.

@@ -110,11 +110,24 @@ func TestManyUnfinishedLinesAreSentEarly(t *testing.T) {
 		t.Errorf("%d bytes of unfinished lines were sent before the limit", out.Len())
 	}
 	w.line(&localv1.LogLine{Task: []byte("last"), Text: make([]byte, part), Partial: true})
-	if out.Len() != part+1 || w.held > maxParts {
-		t.Errorf("at the limit, %d bytes were sent and %d are held; want one line and at most %d", out.Len(), w.held, maxParts)
+	if out.Len() != part || w.held > maxParts {
+		t.Errorf("at the limit, %d bytes were sent and %d are held; want one piece and at most %d", out.Len(), w.held, maxParts)
 	}
 	w.line(&localv1.LogLine{Task: []byte{0}, Text: []byte("end")})
 	if want := part + 1 + part + len("end\n"); out.Len() != want || w.held != maxParts/part*part-part {
 		t.Errorf("after the end of a line, %d bytes were sent and %d are held", out.Len(), w.held)
+	}
+}
+
+func TestALineAboveTheLimitStaysOneLine(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	w := &logWriter{w: &out, raw: true, stdout: true, timestamps: true, parts: map[logSource][]byte{}}
+	piece := strings.Repeat("x", maxLine)
+	for _, partial := range []bool{true, true, false} {
+		w.line(&localv1.LogLine{Text: []byte(piece), Partial: partial})
+	}
+	if want := "1970-01-01T00:00:00.000000000Z " + piece + piece + piece + "\n"; out.String() != want {
+		t.Errorf("got %d bytes in %d lines, want %d in one", out.Len(), strings.Count(out.String(), "\n"), len(want))
 	}
 }
