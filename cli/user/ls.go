@@ -1,6 +1,7 @@
 package user
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -51,7 +52,7 @@ func rows(list *controlv1.ListUsersResponse) []formatter.Row {
 	slices.SortFunc(users, func(a, b *modelv1.User) int { return natural.Compare(a.GetName(), b.GetName()) })
 	out := make([]formatter.Row, 0, len(users))
 	for _, u := range users {
-		end := expires(formatter.UserEnd(u), now)
+		end := expires(formatter.UserEnd(u), time.Unix(0, cmp.Or(list.GetClock(), list.GetNow())))
 		if isLockedOut(u) {
 			end = "locked out"
 		}

@@ -51,7 +51,7 @@ func user(snap *store.Snapshot, ref string) (*modelv1.User, error) {
 // ListUsers returns all users, by id.
 func (s *Server) ListUsers(_ context.Context, msg *controlv1.ListUsersRequest) (*controlv1.ListUsersResponse, error) {
 	snap := s.snapshot()
-	resp := &controlv1.ListUsersResponse{Now: now(snap)}
+	resp := &controlv1.ListUsersResponse{Now: now(snap), Clock: time.Now().UnixNano()}
 	resp.Users, resp.NextPage = listPage(msg.GetPage(), snap.Users(), func(u *modelv1.User) (*modelv1.User, bool) { return u, true })
 	for _, u := range resp.GetUsers() {
 		if store.IsLockedOut(snap.Cluster(), u) {

@@ -133,23 +133,23 @@ func (r Request) credentials(id, title, command string, all []item) credentialLi
 }
 
 // endOf says when a certificate or a token ends.
-func endOf(s *state.Swarm, at int64) string {
-	if at <= s.Now {
+func endOf(now, at int64) string {
+	if at <= now {
 		return "has expired"
 	}
-	return "expires in " + summary.Age(time.Duration(at-s.Now))
+	return "expires in " + summary.Age(time.Duration(at-now))
 }
 
 // userItems has first the user whose certificate lasts longest.
 func userItems(s *state.Swarm, users *controlv1.ListUsersResponse) (items []item) {
-	isLockedOut := formatter.LockedOut(users)
+	isLockedOut, now := formatter.LockedOut(users), cmp.Or(users.GetClock(), s.Now)
 	longest := func(a, b *modelv1.User) int { return cmp.Compare(formatter.UserEnd(b), formatter.UserEnd(a)) }
 	for _, u := range slices.SortedStableFunc(slices.Values(users.GetUsers()), longest) {
 		kind, end := "key", formatter.UserEnd(u)
 		if u.GetLogin() != nil {
 			kind = "login"
 		}
-		it := item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...), Users: endOf(s, end), Unused: end <= s.Now}
+		it := item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...), Users: endOf(now, end), Unused: end <= now}
 		if isLockedOut(u) {
 			it.Users, it.Unused = "is locked out", true
 		}
@@ -171,7 +171,7 @@ func tokenItems(s *state.Swarm, tokens []*modelv1.JoinToken) (items []item) {
 		}
 		items = append(items, item{
 			Name: cmp.Or(t.GetDescription(), formatter.ShortID(t.GetId())), Kind: role,
-			Note: summary.Count(int(t.GetUses())-len(t.GetUsed()), "use") + " left", Users: endOf(s, t.GetExpiresAt()),
+			Note: summary.Count(int(t.GetUses())-len(t.GetUsed()), "use") + " left", Users: endOf(s.Now, t.GetExpiresAt()),
 		})
 	}
 	return items
@@ -182,7 +182,7 @@ func certificateItems(s *state.Swarm) (items []item) {
 	end := func(n *state.Node) int64 { return n.GetNode().GetCurrent().GetNotAfter() }
 	for _, n := range slices.SortedStableFunc(slices.Values(s.Nodes), func(a, b *state.Node) int { return cmp.Compare(end(a), end(b)) }) {
 		if c := newCertificate(s, n); c != nil {
-			items = append(items, item{Name: n.Name, Kind: c.Issued, Note: c.Renewal, Users: endOf(s, end(n))})
+			items = append(items, item{Name: n.Name, Kind: c.Issued, Note: c.Renewal, Users: endOf(s.Now, end(n))})
 		}
 	}
 	return items

@@ -7508,6 +7508,8 @@ type ListUsersResponse struct {
 	Now int64 `protobuf:"varint,2,opt,name=now,proto3" json:"now,omitempty"`
 	// The ids of the users on this page whose certificates a root rotation or a recovery has ended.
 	LockedOut [][]byte `protobuf:"bytes,3,rep,name=locked_out,json=lockedOut,proto3" json:"locked_out,omitempty"`
+	// Time of the manager's clock, by which certificates expire. Log time can be far ahead of it. 0 from version 0.4.
+	Clock int64 `protobuf:"varint,4,opt,name=clock,proto3" json:"clock,omitempty"`
 	// As in Page.
 	NextPage      []byte `protobuf:"bytes,10,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7563,6 +7565,13 @@ func (x *ListUsersResponse) GetLockedOut() [][]byte {
 		return x.LockedOut
 	}
 	return nil
+}
+
+func (x *ListUsersResponse) GetClock() int64 {
+	if x != nil {
+		return x.Clock
+	}
+	return 0
 }
 
 func (x *ListUsersResponse) GetNextPage() []byte {
@@ -10729,12 +10738,13 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
 	"\x10ListUsersRequest\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"\x8c\x01\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"\xa2\x01\n" +
 	"\x11ListUsersResponse\x12)\n" +
 	"\x05users\x18\x01 \x03(\v2\x13.skep.model.v1.UserR\x05users\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1d\n" +
 	"\n" +
-	"locked_out\x18\x03 \x03(\fR\tlockedOut\x12\x1b\n" +
+	"locked_out\x18\x03 \x03(\fR\tlockedOut\x12\x14\n" +
+	"\x05clock\x18\x04 \x01(\x03R\x05clock\x12\x1b\n" +
 	"\tnext_page\x18\n" +
 	" \x01(\fR\bnextPage\"\"\n" +
 	"\x0eGetUserRequest\x12\x10\n" +
