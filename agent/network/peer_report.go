@@ -23,7 +23,11 @@ func (w *nodeWatch) reportPeers(now time.Time) {
 		}
 		report, w.reportedAt = &dispatchv1.PeerReport{}, now
 		// ResetAfter is a fifth of the lease. So the leader misses the heartbeats of a dead host before its peers call it silent.
-		report.Answering, report.Silent = w.Survey(3 * w.state.ResetAfter)
+		found := w.Result(3 * w.state.ResetAfter)
+		report.Answering, report.Silent = found.Answering, found.Silent
+		if found.PassingSize > 0 {
+			report.PassingMtu = uint32(found.PassingSize + w.state.Overhead()) //nolint:gosec // the size of a packet
+		}
 		if port := w.state.Port; m.portInUse.Load() || len(report.GetAnswering()) == 0 && m.router.TunnelLacksPort(port) {
 			report.Fault = fmt.Sprintf("another program uses UDP port %d", port)
 		}

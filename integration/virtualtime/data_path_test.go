@@ -1,11 +1,13 @@
 package virtualtime
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"sync"
 	"syscall"
 
+	"github.com/skep-project/skep/agent/network/liveness"
 	"github.com/skep-project/skep/agent/network/overlay"
 	netstate "github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/id"
@@ -28,7 +30,11 @@ type dataPathFaults struct {
 	portTaken, deaf *host
 	// loss is the share of the packets that each direction loses.
 	loss float64
+	// narrow is the host whose path loses the packets of containers above narrowSize.
+	narrow *host
 }
+
+const narrowSize = 1200
 
 // A modelRouter is the router of one boot of a host. Like the real one, it works while the daemon does not run.
 type modelRouter struct {
@@ -38,6 +44,7 @@ type modelRouter struct {
 	state   *netstate.State // nil before the first update
 	silent  map[overlay.Number]overlay.Outage
 	answers map[overlay.Number]struct{}
+	echoes  []liveness.Ping
 }
 
 func newDataPath(seed uint64) *dataPath {
@@ -90,7 +97,11 @@ func (p *dataPath) backends(entry *host, port uint16) (found []backend) {
 	s := r.state.Avoiding(r.silent, attached)
 	for task, t := range s.Grouped() {
 		if ports := s.Services.Get(t.Service).Ports; t.Ready && len(ports) > 0 && ports[0].Number == port {
-			found = append(found, backend{task, r.reach(t.Node)})
+			b := backend{task, r.reach(t.Node)}
+			if b.host != entry && (p.narrow == entry || p.narrow == b.host) { // the answers are large
+				b.host = nil
+			}
+			found = append(found, b)
 		}
 	}
 	return found
@@ -146,6 +157,39 @@ func (r *modelRouter) Answers() (map[overlay.Number]struct{}, error) {
 	answers := r.answers
 	r.answers = map[overlay.Number]struct{}{}
 	return answers, nil
+}
+
+// MTU implements liveness.Link.
+func (r *modelRouter) MTU() (int, error) {
+	r.path.mu.Lock()
+	defer r.path.mu.Unlock()
+	if !r.exists() {
+		return 0, errNoRouter
+	}
+	return cmp.Or(r.state.MTU, 1500) - r.state.Overhead(), nil
+}
+
+// Ping implements liveness.Link.
+func (r *modelRouter) Ping(ping liveness.Ping) {
+	p := r.path
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !r.exists() {
+		return
+	}
+	peer := r.reach(ping.Node)
+	tooLarge := ping.Size > narrowSize && (p.narrow == r.host || p.narrow == peer)
+	if peer != nil && !tooLarge && p.deaf != r.host && p.rng.Float64() >= p.loss && p.rng.Float64() >= p.loss {
+		r.echoes = append(r.echoes, ping)
+	}
+}
+
+// Echoes implements liveness.Link.
+func (r *modelRouter) Echoes() (all []liveness.Ping, _ error) {
+	r.path.mu.Lock()
+	defer r.path.mu.Unlock()
+	all, r.echoes = r.echoes, nil
+	return all, nil
 }
 
 var errNoRouter = errors.New("the host has no router")

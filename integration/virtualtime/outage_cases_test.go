@@ -16,3 +16,15 @@ func TestACloneDoesNotHideAnUnreachableNode(t *testing.T) {
 		)
 	})
 }
+
+func TestANodeWhosePathLosesLargePacketsIsUnreachable(t *testing.T) {
+	withOutages(t, 1, func(h *outageHistory) {
+		h.episode(noFault, func(h *outageHistory) func() {
+			n := h.ws[1]
+			h.disturb("the path to %s loses large packets", n.name)
+			h.setCause(h.cutOff(n, "loses large packets: an MTU of 1330 passes"))
+			h.c.dataPath.change(func(f *dataPathFaults) { f.narrow = n })
+			return func() { h.c.dataPath.change(func(f *dataPathFaults) { f.narrow = nil }) }
+		})
+	})
+}

@@ -26,8 +26,8 @@ const (
 	DefaultSubnetLength = 24
 	minDataPathPort     = 1024
 	maxDataPathPort     = 49151
-	// minDataPathMTU is the smallest MTU of a link with IPv6, so every path between hosts can have it.
-	minDataPathMTU = 1280
+	// MinDataPathMTU is the smallest MTU of a link with IPv6, so every path between hosts can have it.
+	MinDataPathMTU = 1280
 	maxDataPathMTU = 65535
 )
 
@@ -97,7 +97,7 @@ func ValidateSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	port := s.GetDataPathPort()
 	f.Check(port == 0 || port >= minDataPathPort && port <= maxDataPathPort, "data path port %d: want %d to %d", port, minDataPathPort, maxDataPathPort)
 	mtu := s.GetDataPathMtu()
-	f.Check(mtu == 0 || mtu >= minDataPathMTU && mtu <= maxDataPathMTU, "data path MTU %d: want %d to %d", mtu, minDataPathMTU, maxDataPathMTU)
+	f.Check(mtu == 0 || mtu >= MinDataPathMTU && mtu <= maxDataPathMTU, "data path MTU %d: want %d to %d", mtu, MinDataPathMTU, maxDataPathMTU)
 	length := int(cmp.Or(s.GetSubnetLength(), DefaultSubnetLength))
 	f.Check(length >= MinSubnetLength && length <= maxSubnetLength, "subnet length %d: want %d to %d", length, MinSubnetLength, maxSubnetLength)
 	var pools []netip.Prefix

@@ -3,10 +3,12 @@ package nodefault
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -22,7 +24,7 @@ const openDataPath = "check that the firewalls pass the UDP port of the data pat
 var dataPathRows = []*Row{
 	{
 		Code: Unreachable, Severity: Critical, Name: "unreachable",
-		Meaning: "The node sends heartbeats, but most other nodes cannot reach it on the data path.",
+		Meaning: "The node sends heartbeats, but most other nodes cannot reach it on the data path, or only with small packets.",
 		Effect:  LastChoiceWithNetworks, Refusal: Refusal{"is unreachable for other nodes", "are unreachable for other nodes"},
 		applies: func(in Input) bool { return IsUnreachable(in.Node) },
 		describe: func(in Input) Details {
@@ -31,7 +33,7 @@ var dataPathRows = []*Row{
 				repair = `stop that program, or choose another port for all hosts with "ctl swarm update --data-path-port PORT"`
 			}
 			const effect = "its tasks that need other nodes are replaced after a minute if another node can take them; tasks with data, exclusive ones and jobs stay"
-			return Details{Text: unreachableText(fault), Evidence: []string{since(fault.GetSince()), repair, effect}, Command: "ctl network check", OnHost: true}
+			return dataPathDetails(fault, unreachableText(fault), repair, effect)
 		},
 		condition: func(n *modelv1.Node) Condition {
 			fault := n.GetStatus().GetDataPathFault()
@@ -40,15 +42,13 @@ var dataPathRows = []*Row{
 	},
 	{
 		Code: PeerUnreachable, Severity: Critical, Name: "peer unreachable",
-		Meaning: "The node cannot exchange packets with another node on the data path, and Skep cannot tell which of the two is at fault.",
+		Meaning: "The node cannot exchange packets, or large packets, with another node on the data path, and Skep cannot tell which of the two is at fault.",
 		Effect:  SecondChoiceWithNetworks,
 		applies: func(in Input) bool { return len(in.status().GetDataPathFault().GetLostPeers()) > 0 },
 		describe: func(in Input) Details {
 			fault := in.status().GetDataPathFault()
-			return Details{
-				Text:     lostPeersText(fault),
-				Evidence: []string{since(fault.GetSince()), openDataPath, "no running task is moved for this fault, but new tasks that need other nodes prefer a node without it"}, Command: "ctl network check", OnHost: true,
-			}
+			const effect = "no running task is moved for this fault, but new tasks that need other nodes prefer a node without it"
+			return dataPathDetails(fault, lostPeersText(fault), openDataPath, effect)
 		},
 		condition: func(n *modelv1.Node) Condition {
 			fault := n.GetStatus().GetDataPathFault()
@@ -76,15 +76,35 @@ func OfDataPath(in Input) (fault Fault, found bool) {
 	return Fault{}, false
 }
 
+// dataPathDetails describes a fault of the data path. repair applies unless the path only loses large packets.
+func dataPathDetails(fault *modelv1.DataPathFault, text, repair, effect string) Details {
+	d := Details{Text: text, Command: "ctl network check", OnHost: true}
+	switch mtu := fault.GetPassingMtu(); {
+	case mtu >= networkspec.MinDataPathMTU:
+		repair = "large answers hang; a VPN or a tunnel between the hosts may have a smaller MTU than their links"
+		d.Command, d.OnHost = fmt.Sprintf("ctl swarm update --data-path-mtu %d", mtu), false
+	case mtu > 0:
+		repair = fmt.Sprintf("repair the network between the hosts: Skep needs packets of at least %d bytes", networkspec.MinDataPathMTU)
+	}
+	d.Evidence = []string{since(fault.GetSince()), repair, effect}
+	return d
+}
+
 func unreachableText(fault *modelv1.DataPathFault) string {
 	const text = "other nodes cannot reach it on the data path"
-	if cause := fault.GetCause(); cause != "" {
-		return text + ": " + cause
+	switch {
+	case fault.GetCause() != "":
+		return text + ": " + fault.GetCause()
+	case fault.GetPassingMtu() > 0:
+		return fmt.Sprintf("the data path to other nodes loses large packets: an MTU of %d passes", fault.GetPassingMtu())
 	}
 	return text + "; a firewall may block its UDP port"
 }
 
 func lostPeersText(fault *modelv1.DataPathFault) string {
+	if mtu := fault.GetPassingMtu(); mtu > 0 {
+		return fmt.Sprintf("the data path to %s loses large packets: an MTU of %d passes", lostPeers(fault, ", "), mtu)
+	}
 	return "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path; a firewall may block their UDP port"
 }
 

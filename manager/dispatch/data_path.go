@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/dispatch/datapath"
@@ -32,7 +33,9 @@ func sanitizePeers(r *dispatchv1.PeerReport) *dispatchv1.PeerReport {
 		return nil
 	}
 	limited := func(numbers []uint32) []uint32 { return slices.Clone(numbers[:min(len(numbers), maxReportedPeers)]) }
-	return &dispatchv1.PeerReport{Answering: limited(r.GetAnswering()), Silent: limited(r.GetSilent()), Fault: rpc.OneLine(r.GetFault(), maxReason)}
+	return &dispatchv1.PeerReport{
+		Answering: limited(r.GetAnswering()), Silent: limited(r.GetSilent()), Fault: rpc.OneLine(r.GetFault(), maxReason), PassingMtu: r.GetPassingMtu(),
+	}
 }
 
 // A dataPathState is what the leader remembers about a node between two verdicts.
@@ -93,6 +96,9 @@ func (l *leases) dataPathVerdicts(snap *store.Snapshot, now time.Time) map[id.ID
 	}
 	verdicts := make(map[id.ID]*modelv1.DataPathFault, len(members))
 	for i, fault := range datapath.Judge(members, now) {
+		if fault.GetPassingMtu() != 0 && snap.FeatureLevel() < featurelevel.Seventh {
+			fault.PassingMtu = 0
+		}
 		verdicts[members[i].ID] = fault
 	}
 	return verdicts

@@ -171,7 +171,7 @@ func (r Ruleset) copyToIPv6(from Ruleset, subnets []netip.Prefix) {
 			value = elementToIPv6(value)
 		case "published":
 			e.Key = elementToIPv6(e.Key)
-		case "vips", "backends", "hairpin", "metadata_clients", "placed":
+		case "vips", "backends", "hairpin", "metadata_clients", "placed", "draining_services", "task_services":
 			if !contain(subnets, e.Key) {
 				continue
 			}

@@ -45,6 +45,11 @@ func TestElementsOfANetworkWithIPv6(t *testing.T) {
 		{"backends", a("10.0.1.2") + " . 65536"}:             a("10.0.1.13"),
 		{"draining", a("10.0.1.12")}:                         a("10.0.1.11"),
 	}
+	service := o.Router.Elements[Element{"task_services", "10.0.1.12"}]
+	want[Element{"draining_services", a("10.0.1.12") + " . " + service}] = ""
+	for _, address := range []string{"10.0.1.11", "10.0.1.12", "10.0.1.13"} {
+		want[Element{"task_services", a(address)}] = service
+	}
 	got := planIPv6(parsed, o, testUnderlay, IPv6Host{HasClients: true}).Router
 	if !maps.Equal(got.Elements, want) {
 		t.Errorf("elements: %v\nwant %v", got.Elements, want)

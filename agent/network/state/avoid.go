@@ -41,7 +41,8 @@ func (s *State) NodesToSurvey(withTasks map[overlay.Number]none, limit int) map[
 }
 
 // Avoiding returns the state in which the tasks of silent nodes are not ready. A task stays as it is unless others answer in each
-// of its networks: it may only be slow, and its clients have nothing better. attached has the local tasks with a container.
+// of its networks: it may only be slow, and its clients have nothing better. That does not hold for a stale node.
+// attached has the local tasks with a container.
 func (s *State) Avoiding(silent map[overlay.Number]overlay.Outage, attached map[id.ID]bool) *State {
 	if len(silent) == 0 {
 		return s
@@ -58,7 +59,7 @@ func (s *State) Avoiding(silent map[overlay.Number]overlay.Outage, attached map[
 	changes := map[id.ID]*Task{}
 	for _, r := range s.Tasks {
 		outage, isSilent := silent[r.Value.Node]
-		if isSilent && !slices.ContainsFunc(r.Value.memberships(), func(m Membership) bool { return !served[m] }) {
+		if outage.Stale || isSilent && !slices.ContainsFunc(r.Value.memberships(), func(m Membership) bool { return !served[m] }) {
 			t := *r.Value
 			t.Ready, t.Avoided, t.Lost, t.source = false, true, outage.Lost, nil
 			changes[r.ID] = &t

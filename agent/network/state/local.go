@@ -163,7 +163,7 @@ func (s *State) usedAddresses(of map[id.ID]Task) map[netip.Addr]bool {
 
 // withoutContainer returns a task that has ended, with its addresses that no other task has.
 func (t Task) withoutContainer(next *State, used map[netip.Addr]bool) Task {
-	kept := Task{Service: t.Service, Team: t.Team, Node: t.Node, Stopping: true}
+	kept := Task{Service: t.Service, Team: t.Team, Node: t.Node, Stopping: true, Distinct: t.Distinct}
 	if !used[t.Published] {
 		kept.Published = t.Published
 	}

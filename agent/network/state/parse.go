@@ -286,7 +286,7 @@ func (s *State) parseTask(in *dispatchv1.NetworkTask, tasks map[id.ID]*Task) err
 			return fmt.Errorf("published address %s: want the IPv4 address of a container", t.Published)
 		}
 	}
-	t.OnOlderNode = in.GetOnOlderNode()
+	t.Name, t.Distinct, t.OnOlderNode = x.Short(), in.GetDistinct(), in.GetOnOlderNode()
 	if t.HostPorts, err = parseAllPorts(in.GetHostPorts(), in.GetLimitedHostPorts()); err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 )
 
-// Successors returns the addresses of a stopping task, each with that of a ready task that gets its new
-// connections. It omits addresses without such a task, and those that clients have chosen themselves.
+// Successors returns the addresses of a stopping task, each with that of a ready task to which the load balancer
+// sends new connections instead. It omits addresses without such a task, and those without a load balancer.
 func (s *State) Successors(t Task) map[netip.Addr]netip.Addr {
 	all := map[netip.Addr]netip.Addr{}
 	if to := s.portSuccessor(t); to.IsValid() {

@@ -75,13 +75,13 @@ func judgeNode(m Member, e evidence, now time.Time) *modelv1.DataPathFault {
 	if !proven && (!was || e.repaired) {
 		return nil
 	}
-	fault := &modelv1.DataPathFault{Unreachable: true, Since: now.UnixNano(), Cause: cause}
+	fault := &modelv1.DataPathFault{Unreachable: true, Since: now.UnixNano(), Cause: cause, PassingMtu: passingMTU(m)}
 	if !was {
 		return fault
 	}
 	fault.Since = m.Fault.GetSince()
-	if hasResults := len(m.Report.GetAnswering())+len(m.Report.GetSilent()) > 0; cause == "" && !hasResults {
-		fault.Cause = m.Fault.GetCause() // its daemon has just started
+	if cause == "" && m.hasJustStarted() {
+		fault.Cause = m.Fault.GetCause()
 	}
 	switch {
 	case proven:
@@ -90,6 +90,19 @@ func judgeNode(m Member, e evidence, now time.Time) *modelv1.DataPathFault {
 		fault.Stuck = m.Fault.GetStuck()
 	}
 	return fault
+}
+
+// hasJustStarted reports whether the daemon of a member has no results of its probes yet.
+func (m Member) hasJustStarted() bool {
+	return len(m.Report.GetAnswering())+len(m.Report.GetSilent()) == 0
+}
+
+// passingMTU returns the size of the packets that pass the paths of a member which lose larger ones, or 0.
+func passingMTU(m Member) uint32 {
+	if m.hasJustStarted() {
+		return m.Fault.GetPassingMtu()
+	}
+	return m.Report.GetPassingMtu()
 }
 
 // addLostPeers adds the broken pairs to faults. It leaves out those that an unreachable node explains.
@@ -111,7 +124,7 @@ func addLostPeers(members []Member, g *graph, faults []*modelv1.DataPathFault, n
 		if len(peers) == 0 {
 			continue
 		}
-		faults[i] = &modelv1.DataPathFault{Since: now.UnixNano()}
+		faults[i] = &modelv1.DataPathFault{Since: now.UnixNano(), PassingMtu: passingMTU(members[i])}
 		if old := members[i].Fault; old != nil {
 			faults[i].Since = old.GetSince()
 		}

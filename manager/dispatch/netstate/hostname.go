@@ -1,6 +1,7 @@
 package netstate
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
@@ -28,6 +29,12 @@ func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTempl
 		return ""
 	}
 	return name
+}
+
+// hasDistinctTasks reports whether the tasks of a template can differ in their host names or volumes, as the members of a cluster do.
+func hasDistinctTasks(template *modelv1.TaskTemplate) bool {
+	isOwnVolume := func(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(), "{{") }
+	return strings.Contains(template.GetContainer().GetHostname(), "{{") || slices.ContainsFunc(template.GetContainer().GetMounts(), isOwnVolume)
 }
 
 // hasHostnamePlaceholders reports whether a change of a service can change the host names of its tasks.

@@ -74,3 +74,19 @@ func TestAHostNameFollowsItsPlaceholders(t *testing.T) {
 	c.Must(describeHost("dev02"))
 	check("the node has another name", "east-dev02")
 }
+
+func TestAPlaceholderInTheHostNameOrAVolumeMakesTasksDistinct(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		container *modelv1.ContainerSpec
+		want      bool
+	}{
+		{&modelv1.ContainerSpec{Hostname: "db{{.Task.Slot}}"}, true},
+		{&modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{Source: "logs"}, {Source: "db-{{.Task.Slot}}"}}}, true},
+		{&modelv1.ContainerSpec{Hostname: "web", Env: []string{"SLOT={{.Task.Slot}}"}, Mounts: []*modelv1.Mount{{Source: "logs"}}}, false},
+	} {
+		if got := hasDistinctTasks(&modelv1.TaskTemplate{Container: tt.container}); got != tt.want {
+			t.Errorf("%v: got %t", tt.container, got)
+		}
+	}
+}

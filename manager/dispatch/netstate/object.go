@@ -189,6 +189,7 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 		Stopping:    t.Desired > taskstate.Running || node.stopping,
 		Nameservers: template.GetContainer().GetDns().GetNameservers(),
 		Hostname:    hostnameOf(snap, t, template, node),
+		Distinct:    hasDistinctTasks(template),
 	}
 	if m.GetReady() && node.down && hasConfirmedTask(snap, t.Service) {
 		m.Ready = false

@@ -732,10 +732,12 @@ func (x *NodeConditions) GetDeletions() *VolumeDeletions {
 type PeerReport struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Answering []uint32               `protobuf:"varint,1,rep,packed,name=answering,proto3" json:"answering,omitempty"`
-	// Nodes that have not answered for so long that packet loss does not explain it.
+	// Nodes that have not answered for so long that packet loss does not explain it, or that answer only small packets.
 	Silent []uint32 `protobuf:"varint,2,rep,packed,name=silent,proto3" json:"silent,omitempty"`
 	// Why the node cannot open its own end of the data path, for example because the UDP port is in use.
-	Fault         string `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	Fault string `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	// The largest data_path_mtu with which packets reach all nodes that answer only small ones. 0: there is no such node.
+	PassingMtu    uint32 `protobuf:"varint,4,opt,name=passing_mtu,json=passingMtu,proto3" json:"passing_mtu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -789,6 +791,13 @@ func (x *PeerReport) GetFault() string {
 		return x.Fault
 	}
 	return ""
+}
+
+func (x *PeerReport) GetPassingMtu() uint32 {
+	if x != nil {
+		return x.PassingMtu
+	}
+	return 0
 }
 
 // Open starts a session.
@@ -2109,7 +2118,9 @@ type NetworkTask struct {
 	// Its host ports for some clients only, see NetworkService.limited_ports.
 	LimitedHostPorts []*v1.PublishedPort `protobuf:"bytes,16,rep,name=limited_host_ports,json=limitedHostPorts,proto3" json:"limited_host_ports,omitempty"`
 	// Its service has limited ports, and its node has an older agent, which refuses their connections.
-	OnOlderNode   bool `protobuf:"varint,17,opt,name=on_older_node,json=onOlderNode,proto3" json:"on_older_node,omitempty"`
+	OnOlderNode bool `protobuf:"varint,17,opt,name=on_older_node,json=onOlderNode,proto3" json:"on_older_node,omitempty"`
+	// Clients can tell the task from the others of its service, so no other task gets its connections when it stops.
+	Distinct      bool `protobuf:"varint,18,opt,name=distinct,proto3" json:"distinct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2259,6 +2270,13 @@ func (x *NetworkTask) GetLimitedHostPorts() []*v1.PublishedPort {
 func (x *NetworkTask) GetOnOlderNode() bool {
 	if x != nil {
 		return x.OnOlderNode
+	}
+	return false
+}
+
+func (x *NetworkTask) GetDistinct() bool {
+	if x != nil {
+		return x.Distinct
 	}
 	return false
 }
@@ -3264,12 +3282,14 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x05peers\x18\x03 \x01(\v2\x1c.skep.dispatch.v1.PeerReportR\x05peers\x12A\n" +
 	"\x0elog_disk_fault\x18\x04 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\x12C\n" +
 	"\x0emisplaced_data\x18\x05 \x03(\v2\x1c.skep.model.v1.MisplacedDataR\rmisplacedData\x12?\n" +
-	"\tdeletions\x18\x06 \x01(\v2!.skep.dispatch.v1.VolumeDeletionsR\tdeletions\"X\n" +
+	"\tdeletions\x18\x06 \x01(\v2!.skep.dispatch.v1.VolumeDeletionsR\tdeletions\"y\n" +
 	"\n" +
 	"PeerReport\x12\x1c\n" +
 	"\tanswering\x18\x01 \x03(\rR\tanswering\x12\x16\n" +
 	"\x06silent\x18\x02 \x03(\rR\x06silent\x12\x14\n" +
-	"\x05fault\x18\x03 \x01(\tR\x05fault\"\xa1\x01\n" +
+	"\x05fault\x18\x03 \x01(\tR\x05fault\x12\x1f\n" +
+	"\vpassing_mtu\x18\x04 \x01(\rR\n" +
+	"passingMtu\"\xa1\x01\n" +
 	"\x04Open\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x18\n" +
@@ -3390,7 +3410,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
 	"\x04ipv6\x18\a \x01(\bR\x04ipv6\x12\x17\n" +
 	"\aof_team\x18\b \x01(\bR\x06ofTeam\x12%\n" +
-	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\x90\x05\n" +
+	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xac\x05\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -3410,7 +3430,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\x12F\n" +
 	"\x0efloating_ports\x18\x0f \x03(\v2\x1f.skep.dispatch.v1.FloatingPortsR\rfloatingPorts\x12J\n" +
 	"\x12limited_host_ports\x18\x10 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x10limitedHostPorts\x12\"\n" +
-	"\ron_older_node\x18\x11 \x01(\bR\vonOlderNode\"\xcb\x02\n" +
+	"\ron_older_node\x18\x11 \x01(\bR\vonOlderNode\x12\x1a\n" +
+	"\bdistinct\x18\x12 \x01(\bR\bdistinct\"\xcb\x02\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +

@@ -5533,7 +5533,9 @@ type DataPathFault struct {
 	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Nodes that this node does not reach, although neither of the two is unreachable. Each of them lists this node too.
 	// The list has a limited length, and is ordered by node number.
-	LostPeers     []*DataPathFault_Peer `protobuf:"bytes,5,rep,name=lost_peers,json=lostPeers,proto3" json:"lost_peers,omitempty"`
+	LostPeers []*DataPathFault_Peer `protobuf:"bytes,5,rep,name=lost_peers,json=lostPeers,proto3" json:"lost_peers,omitempty"`
+	// The largest data_path_mtu with which the node reaches the nodes whose path loses only large packets. 0: it has reported no such node.
+	PassingMtu    uint32 `protobuf:"varint,6,opt,name=passing_mtu,json=passingMtu,proto3" json:"passing_mtu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5601,6 +5603,13 @@ func (x *DataPathFault) GetLostPeers() []*DataPathFault_Peer {
 		return x.LostPeers
 	}
 	return nil
+}
+
+func (x *DataPathFault) GetPassingMtu() uint32 {
+	if x != nil {
+		return x.PassingMtu
+	}
+	return 0
 }
 
 // UnresponsiveTask is a task that its agent cannot observe, start or stop now.
@@ -10240,14 +10249,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fdata_path_fault\x18\x17 \x01(\v2\x1c.skep.model.v1.DataPathFaultR\rdataPathFault\x12A\n" +
 	"\x0elog_disk_fault\x18\x18 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\x12C\n" +
 	"\x0emisplaced_data\x18\x19 \x03(\v2\x1c.skep.model.v1.MisplacedDataR\rmisplacedData\x12@\n" +
-	"\rlast_deletion\x18\x1a \x01(\v2\x1b.skep.model.v1.DeletionMarkR\flastDeletion\"\xed\x01\n" +
+	"\rlast_deletion\x18\x1a \x01(\v2\x1b.skep.model.v1.DeletionMarkR\flastDeletion\"\xb9\x02\n" +
 	"\rDataPathFault\x12 \n" +
 	"\vunreachable\x18\x01 \x01(\bR\vunreachable\x12\x14\n" +
 	"\x05stuck\x18\x02 \x01(\bR\x05stuck\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x14\n" +
 	"\x05cause\x18\x04 \x01(\tR\x05cause\x12@\n" +
 	"\n" +
-	"lost_peers\x18\x05 \x03(\v2!.skep.model.v1.DataPathFault.PeerR\tlostPeers\x1a6\n" +
+	"lost_peers\x18\x05 \x03(\v2!.skep.model.v1.DataPathFault.PeerR\tlostPeers\x12J\n" +
+	"\vpassing_mtu\x18\x06 \x01(\rB)\xa8\xbb\x18\a\xba\xbb\x18!the size of the packets that passR\n" +
+	"passingMtu\x1a6\n" +
 	"\x04Peer\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\"\x9c\x02\n" +
