@@ -55,12 +55,14 @@ type membership []*network
 
 // network contains the names of a network.
 type network struct {
+	suffix    string // ".back."; empty: it has no name
 	internal  bool
 	ipv6      bool
 	addresses map[string][]netip.Addr // by canonical name, without duplicates
 	hosts     map[string][]netip.Addr // the same for host names
 	reverse   map[netip.Addr]string
-	teams     map[string]id.ID // as in [Network], by name without the last dot
+	hostsOf   map[netip.Addr][]string // the host names with the address, in their order
+	teams     map[string]id.ID        // as in [Network], by name without the last dot
 }
 
 // hides reports whether the containers of a team do not find a canonical name in the network.
@@ -73,7 +75,10 @@ func newNames(s State) names {
 	networks := make(map[id.ID]*network, len(s.Networks))
 	for x, n := range s.Networks {
 		networks[x] = newNetwork(n)
-		networks[x].hosts = newNetwork(Network{Names: n.Hosts}).addresses
+		networks[x].addHosts(n.Hosts)
+		if n.Name != "" {
+			networks[x].suffix = "." + dns.CanonicalName(n.Name)
+		}
 	}
 	stackHosts := newScopes(s.StackHosts, networks)
 	all, stacks, starting := make(names, len(s.Containers)), newScopes(s.Stacks, networks), newScopes(s.Starting, networks)
@@ -127,6 +132,15 @@ func newNetwork(n Network) *network {
 	return x
 }
 
+func (n *network) addHosts(hosts []Name) {
+	n.hosts, n.hostsOf = newNetwork(Network{Names: hosts}).addresses, make(map[netip.Addr][]string, len(hosts))
+	for _, host := range hosts {
+		for _, a := range host.Addresses {
+			n.hostsOf[a] = append(n.hostsOf[a], dns.CanonicalName(host.Name))
+		}
+	}
+}
+
 // isInternal reports whether the container reaches no addresses outside its networks.
 func (m membership) isInternal() bool {
 	return !slices.ContainsFunc(m, func(n *network) bool { return !n.internal })
@@ -142,9 +156,28 @@ func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists b
 	if address, ok := reverseAddress(name); ok {
 		return c.lookupAddress(q, address)
 	}
+	records, exists = c.lookupName(q, name, limit)
+	for _, n := range c.membership {
+		if short, has := strings.CutSuffix(name, n.suffix); has && n.suffix != "" && !exists {
+			inOne := c
+			inOne.membership = membership{n}
+			records, exists = inOne.lookupName(q, short+".", limit)
+		}
+	}
+	return records, exists
+}
+
+// seeing returns the container without the networks that hide a canonical name from it.
+func (c container) seeing(name string) container {
 	if hides := func(n *network) bool { return n.hides(name, c.team) }; slices.ContainsFunc(c.membership, hides) {
 		c.membership = slices.DeleteFunc(slices.Clone(c.membership), hides) // c is a copy
 	}
+	return c
+}
+
+// lookupName is lookup for a canonical name as its networks have it.
+func (c container) lookupName(q dns.Question, name string, limit int) (records []dns.RR, exists bool) {
+	c = c.seeing(name)
 	source := c.sourceOf(name)
 	for _, n := range c.membership {
 		addresses, ok := source(n)[name]
@@ -191,7 +224,7 @@ func (n *network) records(q dns.Question, a netip.Addr) (all []dns.RR) {
 
 func (c container) lookupAddress(q dns.Question, address netip.Addr) (records []dns.RR, exists bool) {
 	for _, n := range c.membership {
-		name := n.reverse[containerip.ToIPv4(address)]
+		name := c.nameOf(n, containerip.ToIPv4(address))
 		switch {
 		case name == "" || address.Is6() && !n.ipv6 || n.hides(name, c.team):
 			continue
@@ -201,6 +234,17 @@ func (c container) lookupAddress(q dns.Question, address netip.Addr) (records []
 		return nil, true
 	}
 	return nil, false
+}
+
+// nameOf returns the name of an IPv4 address in a network, or "". That of a task leads the container back to this task alone.
+func (c container) nameOf(n *network, address netip.Addr) string {
+	for _, name := range n.hostsOf[address] {
+		seen := c.seeing(name)
+		if found := seen.sourceOf(name)(n)[name]; len(found) == 1 && found[0] == address && !n.hides(name, c.team) {
+			return name
+		}
+	}
+	return n.reverse[address]
 }
 
 // header returns the header of a record. Its name is written as in the question, because some

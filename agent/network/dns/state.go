@@ -64,11 +64,13 @@ type Nameservers struct {
 
 // Network contains the names of a network.
 type Network struct {
+	// Name is the name of the network. Each name in the network also resolves with it as a suffix: "db.back".
+	Name string `json:"name,omitempty"`
 	// Names lists the names. Several entries may have the same name: it resolves to the
 	// addresses of all of them. A reverse lookup finds the first name with the address.
 	Names []Name `json:"names,omitempty"`
 	// Hosts lists the host names of tasks in the same way. A container finds one only if none of its networks has the name
-	// in Names. A reverse lookup does not find them.
+	// in Names. A reverse lookup prefers the first of them that leads only to the address.
 	Hosts []Name `json:"hosts,omitempty"`
 	// Teams contains the names that the containers of other teams do not find in this network, in lower case, each with its team.
 	Teams map[string]id.ID `json:"teams,omitempty"`

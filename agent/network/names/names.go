@@ -26,7 +26,9 @@ const (
 	serviceNames = iota
 	aliases
 	taskNames // with the prefix "tasks."
-	hostNames // of single tasks; the DNS server has them in another list
+	// The DNS server has the names of single tasks in another list.
+	hostNames
+	taskIDs
 )
 
 // An entry is a name that a service has in a network. Several services can have the same alias.
@@ -49,7 +51,7 @@ func (e entry) equal(other entry) bool {
 	return compareNames(e, other) == 0 && e.team == other.team && slices.Equal(e.addresses, other.addresses)
 }
 
-func (e entry) isHost() bool { return e.order == hostNames }
+func (e entry) isHost() bool { return e.order >= hostNames }
 
 // A List contains the names of a state for the DNS server. The zero value has none.
 type List struct {
@@ -108,7 +110,7 @@ func (l List) Update(s *state.State, namespace func(task id.ID) string) (next Li
 
 // network returns the names of a network for the DNS server.
 func (l List) network(x id.ID) dns.Network {
-	n := dns.Network{Internal: l.state.Networks[x].Internal, IPv6: l.state.Networks[x].IPv6}
+	n := dns.Network{Name: l.state.Networks[x].Name, Internal: l.state.Networks[x].Internal, IPv6: l.state.Networks[x].IPv6}
 	first, _ := slices.BinarySearchFunc(l.entries, x, func(e entry, x id.ID) int { return id.Compare(e.network, x) })
 	for i, e := range l.entries[first:] {
 		if e.network != x {
@@ -222,28 +224,36 @@ func namesOf(s *state.State, service id.ID) (all []entry) {
 	return slices.CompactFunc(all, entry.equal) // an alias can occur twice, or be the name
 }
 
-// hostNamesOf returns the host names of the tasks of a service, in any order. A name has the addresses of its ready tasks,
-// or those of its starting tasks if none is ready.
+// hostNamesOf returns the names of the tasks of a service, in any order. Each task has its short id. A host name has the addresses of its
+// ready tasks, or those of its starting tasks if none is ready.
 func hostNamesOf(s *state.State, service id.ID) (all []entry) {
 	type key struct {
 		network id.ID
 		name    string
 		ready   bool
 	}
+	add := func(network id.ID, order int, name string, addresses []netip.Addr) {
+		if !s.Networks[network].Isolated {
+			all = append(all, entry{network, order, name, service, s.Services.Get(service).Team, addresses})
+		}
+	}
 	found := map[key][]netip.Addr{}
 	for _, r := range s.Groups.Get(service).Tasks {
-		if t := r.Value; t.Hostname != "" && !t.Stopping {
-			for _, a := range t.Attachments {
-				if k := (key{a.Network, t.Hostname, t.Ready}); !t.TeamHostname || s.Networks[a.Network].OfTeam {
-					found[k] = append(found[k], a.Address)
-				}
+		t := r.Value
+		for _, a := range t.Attachments {
+			if t.Name != "" {
+				add(a.Network, taskIDs, t.Name, []netip.Addr{a.Address})
+			}
+			isPublished := !t.TeamHostname || s.Networks[a.Network].OfTeam
+			if k := (key{a.Network, t.Hostname, t.Ready}); t.Hostname != "" && !t.Stopping && isPublished {
+				found[k] = append(found[k], a.Address)
 			}
 		}
 	}
 	for k, addresses := range found {
-		if !s.Networks[k.network].Isolated && (k.ready || found[key{k.network, k.name, true}] == nil) {
+		if k.ready || found[key{k.network, k.name, true}] == nil {
 			slices.SortFunc(addresses, netip.Addr.Compare)
-			all = append(all, entry{k.network, hostNames, k.name, service, s.Services.Get(service).Team, addresses})
+			add(k.network, hostNames, k.name, addresses)
 		}
 	}
 	return all

@@ -59,7 +59,7 @@ func TestNamesResolveToVirtualAddressesOrReadyTasks(t *testing.T) {
 			netip.MustParseAddr("10.0.1.12"): {n}, netip.MustParseAddr("10.0.1.21"): {n},
 			netip.MustParseAddr("10.0.1.31"): {n}, netip.MustParseAddr("10.0.3.41"): {p},
 		},
-		Networks: map[id.ID]dns.Network{p: {}, n: {Names: []dns.Name{
+		Networks: map[id.ID]dns.Network{p: {Name: s.Networks[1].GetName()}, n: {Name: "web", Names: []dns.Name{
 			{Name: "api", Addresses: addresses("10.0.1.2")},
 			{Name: "db", Addresses: addresses("10.0.1.21")},
 			{Name: "idle"},
@@ -76,7 +76,10 @@ func TestNamesResolveToVirtualAddressesOrReadyTasks(t *testing.T) {
 		}}},
 		id.ID(idle.GetId()): {Containers: addresses("10.0.1.31"), Names: map[id.ID][]dns.Name{n: {{Name: "tasks.idle", Addresses: addresses("10.0.1.31")}}}},
 	}
-	if got, _ := (List{}).Update(networktest.Parse(t, s.StateOf(1)), nil); !reflect.DeepEqual(got.DNS, want) {
+	got, _ := (List{}).Update(networktest.Parse(t, s.StateOf(1)), nil)
+	withIDs := want.Networks[n]
+	withIDs.Hosts = got.DNS.Networks[n].Hosts // the test of host names has them
+	if want.Networks[n] = withIDs; !reflect.DeepEqual(got.DNS, want) {
 		t.Errorf("names: %v\nwant %v", got.DNS, want)
 	}
 }

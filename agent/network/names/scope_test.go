@@ -88,7 +88,17 @@ func TestHostNamesLeadToReadyTasksOrElseToStartingOnes(t *testing.T) {
 	add("node3", "10.0.1.16", false, true)
 	s.Task(1, s.Service("alone", private, ""), private, "10.0.3.11").Hostname = "node4"
 	next, changed := last.Update(networktest.Parse(t, s.StateOf(1)), nil)
-	if got, want := fmt.Sprint(next.DNS.Networks[id.ID(n.GetId())].Hosts), "[{node1 [10.0.1.11 10.0.1.12]} {node2 [10.0.1.14]}]"; !changed || got != want {
+	hosts := next.DNS.Networks[id.ID(n.GetId())].Hosts
+	for _, task := range s.Tasks[:7] {
+		address, _ := netip.AddrFromSlice(task.GetAttachments()[0].GetAddress())
+		isOwn := func(h dns.Name) bool {
+			return h.Name == networktest.TaskID(task).Short() && slices.Equal(h.Addresses, []netip.Addr{address})
+		}
+		if !slices.ContainsFunc(hosts, isOwn) {
+			t.Errorf("the short id of the task at %s is missing in %v", address, hosts)
+		}
+	}
+	if got, want := fmt.Sprint(hosts[:len(hosts)-7]), "[{node1 [10.0.1.11 10.0.1.12]} {node2 [10.0.1.14]}]"; !changed || got != want {
 		t.Errorf("host names %s, changed: %t; want %s", got, changed, want)
 	}
 	if got := next.DNS.Networks[id.ID(private.GetId())].Hosts; got != nil {
