@@ -57,35 +57,31 @@ func TestOnlyInterchangeableTasksAnswerForEachOtherAndNeverToTheirOwnService(t *
 // Each node takes the task of the other one for ready, as after a power failure.
 func TestAConnectionIsPassedOnOnlyOnce(t *testing.T) {
 	w := newWire(t)
-	h1, h2, h3 := w.host(1), w.host(2), w.host(3)
-	s := networktest.NewSwarm("10.99.0.11", "10.99.0.12", "10.99.0.13")
+	h1, h2 := w.host(1), w.host(2)
+	s := networktest.NewSwarm("10.99.0.11", "10.99.0.12")
 	back := s.Network("back", "10.0.1.0/24")
-	back.Ipv6 = true
 	web := s.Service("web", back, "10.0.1.2")
+	networktest.Publish(web, networktest.UDP, 8080, 80)
 	s.Task(1, web, back, "10.0.1.11")
 	s.Task(2, web, back, "10.0.1.12")
-	task := s.Task(3, s.Service("app", back, ""), back, "10.0.1.21")
-	for _, h := range []*host{h1, h2, h3} {
-		h.set(s, 1)
-	}
-	client := h3.attach("client", task)
-	awaitContact(h1, h2, h3)
-	for _, address := range []string{"10.0.1.2:80", "[fd79:3125:81da::a00:102]:80"} {
-		wantAnswer(t, client, address, "")
-		err := client.kernel.Do(func() error {
-			c, err := net.Dial("udp", address)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			_, sendErr := c.Write([]byte{1})
-			must(t, errors.Join(sendErr, c.SetDeadline(time.Now().Add(networktest.Timeout))))
-			_, err = c.Read(make([]byte, 1))
+	h1.set(s, 1)
+	h2.set(s, 1)
+	awaitContact(h1, h2)
+	err := w.ConnectHost(9).Do(func() error {
+		c, err := net.Dial("udp", "10.99.0.11:8080")
+		if err != nil {
 			return err
-		})
-		if !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("a datagram to %s: %v, want a refusal", address, err)
 		}
+		defer c.Close()
+		_, err = c.Write([]byte{1})
+		if err := errors.Join(err, c.SetDeadline(time.Now().Add(3*time.Second))); err != nil {
+			return err
+		}
+		_, err = c.Read(make([]byte, 1))
+		return err
+	})
+	if !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("a datagram to the port: %v, want a refusal", err)
 	}
 }
 
