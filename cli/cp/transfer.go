@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
@@ -40,6 +41,8 @@ func (t *transfer) download(ctx context.Context) (size int64, err error) {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	_, release := t.s.Signals(syscall.SIGHUP) // a closed terminal must not end the process in the middle of a file
+	defer release()
 	r := &received{data: &mem.Reader{}}
 	first, err := conn.Open(ctx, t.api, t.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyFromResponse, error) {
 		if r.stream, err = api.CopyFrom(ctx, &controlv1.CopyFromRequest{Ref: t.from.task, Path: t.from.path, Follow: t.follow}); err != nil {

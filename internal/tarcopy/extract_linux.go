@@ -179,7 +179,10 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 		} else if err != nil {
 			return err
 		}
-		if err = overwrite(f, content); err == nil {
+		if err = fillHoles(f, h.Size); err == nil {
+			err = overwrite(f, content)
+		}
+		if err == nil {
 			err = e.setAttributes(f, h)
 		}
 		return errors.Join(err, f.Close())
@@ -191,18 +194,44 @@ func (e *extractor) writeNew(dir int, name string, h *tar.Header, content io.Rea
 	if err != nil {
 		return err
 	}
-	if err := fill(f, content); err != nil {
-		return errors.Join(err, f.Close(), remove(dir, name))
+	if err = fill(f, content); err == nil {
+		err = e.setAttributes(f, h)
 	}
-	return errors.Join(e.setAttributes(f, h), f.Close())
+	if err := errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, remove(dir, name))
+	}
+	return nil
 }
 
+// replace gives a name a new file, when that is complete.
 func (e *extractor) replace(dir int, name string, h *tar.Header, content io.Reader) error {
-	if err := remove(dir, name); err != nil {
+	temporary := temporaryName()
+	if err := e.writeNew(dir, temporary, h, content); err != nil {
 		return err
 	}
-	return e.writeNew(dir, name, h, content)
+	err := unix.Renameat(dir, temporary, dir, name)
+	if errors.Is(err, unix.EISDIR) {
+		err = errIsDirectory
+	}
+	if err != nil {
+		return errors.Join(err, remove(dir, temporary))
+	}
+	return nil
 }
+
+// fillHoles gives the beginning of a sparse file its space, so that a full disk cannot stop [overwrite] in the middle.
+func fillHoles(f *os.File, size int64) error {
+	s, err := stat(f)
+	if err != nil || min(size, s.Size) == 0 {
+		return err
+	}
+	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, min(size, s.Size)); !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	return nil
+}
+
+var errIsDirectory = errors.New("it exists and is a directory")
 
 // errNeedsNewFile means that a name belongs to no regular file, or to a program that runs.
 var errNeedsNewFile = errors.New("its content cannot be replaced")
@@ -250,7 +279,7 @@ func remove(dir int, name string) error {
 	case errors.Is(err, unix.ENOENT):
 		return nil
 	case errors.Is(err, unix.EISDIR):
-		return errors.New("it exists and is a directory")
+		return errIsDirectory
 	}
 	return err
 }

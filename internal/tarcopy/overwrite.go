@@ -27,7 +27,7 @@ func afterArrival(content io.Reader, size int64, dir spoolDir, use func(*io.Sect
 		}
 		return use(io.NewSectionReader(bytes.NewReader(data), 0, size))
 	}
-	name := ".ctl-cp-" + rand.Text()
+	name := temporaryName()
 	spool, err := dir.create(name)
 	if err != nil {
 		return fmt.Errorf("a large file replaces another through a temporary file in its directory: %w", err)
@@ -44,6 +44,8 @@ func afterArrival(content io.Reader, size int64, dir spoolDir, use func(*io.Sect
 	return use(io.NewSectionReader(spool, 0, size))
 }
 
+func temporaryName() string { return ".ctl-cp-" + rand.Text() }
+
 // fill writes content to an empty file. Its errors lack the name of the file, which the caller adds.
 func fill(f *os.File, content io.Reader) error {
 	_, err := copyContent(f, content)
@@ -54,7 +56,7 @@ func fill(f *os.File, content io.Reader) error {
 }
 
 // overwrite replaces the content of f and keeps the file itself, which can be mounted or have several names. The part that needs
-// more space goes first, so that f keeps its content on a full disk.
+// more space goes first, so that f keeps its content on a full disk, unless the file system copies on write.
 func overwrite(f *os.File, content *io.SectionReader) error {
 	old, err := f.Stat()
 	if err != nil {

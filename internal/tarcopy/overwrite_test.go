@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"testing"
 
@@ -71,5 +72,18 @@ func TestAFullDiskKeepsTheOldContent(t *testing.T) {
 		if got := strings.Join(list(t, dir), " "); !errors.Is(err, unix.ENOSPC) || got != "a=old" {
 			t.Errorf("%d bytes: %v and %.50q, want a full disk and the old content", size, err, got)
 		}
+	}
+	if err := errors.Join(os.Truncate(dir+"/a", maxInMemory), os.Symlink("a", dir+"/link")); err != nil {
+		t.Fatal(err)
+	}
+	_ = os.WriteFile(dir+"/filler", make([]byte, 3<<20), 0o600) // until the disk is full
+	err := tree.Extract(archiveOf(t, strings.Repeat("n", maxInMemory)), "/", nil, false)
+	if got, _ := os.ReadFile(dir + "/a"); !errors.Is(err, unix.ENOSPC) || !bytes.HasPrefix(got, []byte("old")) {
+		t.Errorf("a sparse file: %v and %.10q, want a full disk and the old content", err, got)
+	}
+	// A link gets a new file, as a program that runs does.
+	err = errors.Join(os.Rename(dir+"/a", dir+"/b"), os.Rename(dir+"/link", dir+"/a"), tree.Extract(archiveOf(t, "new"), "/", nil, false))
+	if target, _ := os.Readlink(dir + "/a"); !errors.Is(err, unix.ENOSPC) || target != "a" {
+		t.Errorf("a link: %v and the target %q, want a full disk and the old link", err, target)
 	}
 }
