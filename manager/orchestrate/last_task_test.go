@@ -110,6 +110,7 @@ func TestADrainKeepsTheLastAvailableTaskUntilItsDeadline(t *testing.T) {
 		{handoverCase{name: "a task without another node waits", nodes: soon, prospect: NoNode, tasks: lastOfTwo(1, homeless)}, first},
 		{handoverCase{name: "also for a new slot", nodes: soon, prospect: NoNode, tasks: []Task{newTask(1, 1), homeless}, want: "2: make r1"}, first},
 		{handoverCase{name: "but not beside an available one", nodes: soon, prospect: NoNode, tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}, want: "1: stop 1"}, nil},
+		{handoverCase{name: "unless that has only just started", nodes: soon, prospect: NoNode, tasks: []Task{newTask(1, 1), newTask(2, 2, on(2), ranAgo(1)), homeless}}, nil},
 		{handoverCase{name: "of two drains, one stops its task", nodes: nodes(drainFor(60), drainFor(60)), prospect: NoNode,
 			tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}, want: "1: stop 1; 2: hold r1"}, nil},
 		{handoverCase{name: "the tasks of one node stop together", nodes: soon, prospect: NoNode, tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: stop 1; 2: stop 2"}, nil},

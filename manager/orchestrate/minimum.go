@@ -121,7 +121,7 @@ func (p *planner) mayEvict(s *plannedSlot, available uint64) bool {
 	case !p.counts(t), p.hasAllSlots(t.Node):
 		return true
 	}
-	return available > 1 && p.confirmStop(s)
+	return available > 1 && !p.awaitsSteadyTask(s.Incumbent) && p.confirmStop(s)
 }
 
 // confirmStop is the last check before the incumbent of s stops, and counts the stop if it returns true. A host that has just
