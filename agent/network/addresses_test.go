@@ -58,6 +58,13 @@ func (tr *trio) apply(index uint64, hosts ...*host) {
 	}
 }
 
+// addProxy starts a task of another service at 10.0.1.20.
+func (tr *trio) addProxy(h *host) testContainer {
+	task := tr.Task(h.node, tr.Service("proxy", tr.Networks[0], ""), tr.Networks[0], "10.0.1.20")
+	tr.apply(4, tr.h1, tr.h2, tr.h3)
+	return h.attach("proxy", task)
+}
+
 func (h *host) spoofed() uint64 { return h.manager.Stats().Router.Refused["spoofed"] }
 
 // inBothFamilies returns the address of a server in a container, and what it prints for a client, for IPv4 and for IPv6.
@@ -116,32 +123,34 @@ func connects(from testContainer, address string) bool {
 // TestAConnectionThatIsPassedOnHasTheAddressOfTheStoppingTask: node 1 does not know yet that the task of node 2 stops.
 func TestAConnectionThatIsPassedOnHasTheAddressOfTheStoppingTask(t *testing.T) {
 	p := newTrio(t)
+	proxy := p.addProxy(p.h1)
 	p.t2.Ready, p.t2.Stopping = false, true
 	for i, successor := range []string{"c3", "c1"} {
 		p.t1.Ready, p.t3.Ready = successor == "c1", successor == "c3"
-		p.apply(uint64(4+i), p.h2)
+		p.apply(uint64(5+i), p.h2)
 		for server, client := range inBothFamilies("10.0.1.12", "10.0.1.12") {
-			expect(t, p.c1, server, successor+" saw "+client)
+			expect(t, proxy, server, successor+" saw "+client)
 		}
 	}
 }
 
-// TestAConnectionFromTheSameNodeIsPassedOn: c2 is a proxy that has not read the addresses of the tasks again.
+// TestAConnectionFromTheSameNodeIsPassedOn has a proxy that has not read the addresses of the tasks again.
 func TestAConnectionFromTheSameNodeIsPassedOn(t *testing.T) {
 	p := newTrio(t)
+	proxy := p.addProxy(p.h2)
 	old := p.Task(2, p.Services[0], p.Networks[0], "10.0.1.19")
 	p.t1.Ready, p.t2.Ready, p.t3.Ready = false, false, true
 	old.Ready, old.Stopping = false, true
-	p.apply(4, p.h2)
-	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.12") {
-		expect(t, p.c2, server, "c3 saw "+client)
+	p.apply(5, p.h2)
+	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.20") {
+		expect(t, proxy, server, "c3 saw "+client)
 	}
 
 	p.t2.Ready, p.t3.Ready = true, false
 	stranger := p.Task(2, &dispatchv1.NetworkService{}, p.Network("other", "10.0.2.0/24"), "10.0.2.12")
-	p.apply(5, p.h2)
-	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.19") {
-		expect(t, p.c2, server, "c2 saw "+client)
+	p.apply(6, p.h2)
+	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.20") {
+		expect(t, proxy, server, "c2 saw "+client)
 	}
 	expectRefused(t, p.h2.attach("stranger", stranger), "10.0.1.19", unix.EHOSTUNREACH)
 }

@@ -83,6 +83,9 @@ func TestAConnectionIsPassedOnOnlyOnce(t *testing.T) {
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a datagram to the port: %v, want a refusal", err)
 	}
+	if flows := h2.manager.Stats().Router.Connections.Tracked; flows > 3 { // each round has its own; the others are pings
+		t.Errorf("the second router has %d flows", flows)
+	}
 }
 
 func TestAStoredStateSendsNoConnectionsToANodeThatHasNeverAnswered(t *testing.T) {

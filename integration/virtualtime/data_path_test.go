@@ -181,6 +181,10 @@ func (r *modelRouter) Ping(ping liveness.Ping) {
 	tooLarge := ping.Size > narrowSize && (p.narrow == r.host || p.narrow == peer)
 	if peer != nil && !tooLarge && p.deaf != r.host && p.rng.Float64() >= p.loss && p.rng.Float64() >= p.loss {
 		r.echoes = append(r.echoes, ping)
+		if other := p.routers[peer.addr]; len(other.echoes) < 1000 { // its daemon may not run
+			ping.Node, ping.IsRequest = r.state.Self, true
+			other.echoes = append(other.echoes, ping)
+		}
 	}
 }
 

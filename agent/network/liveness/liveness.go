@@ -70,7 +70,7 @@ type Link interface {
 	Answers() (map[overlay.Number]none, error)
 	// MTU returns the size of the largest ping.
 	MTU() (int, error)
-	// Ping sends a ping, and Echoes returns those that have come back since the last call.
+	// Ping sends a ping, and Echoes returns those that have come back since the last call, and the requests of other nodes.
 	Ping(Ping)
 	Echoes() ([]Ping, error)
 }

@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -10,6 +11,8 @@ import (
 const (
 	// sizeRest is the time between two pings of the full size to a node, as long as there is no doubt about the result.
 	sizeRest = 10 * time.Second
+	// helloPing is the size of the ping that tells a node the MTU of this one, when that node sends a smallPing.
+	helloPing = smallPing + 1
 	// smallPing is the size of the pings that every working path carries, in bytes with the IP header.
 	smallPing = 64
 	// While there is doubt, each round has one small ping and fullPings of the full size. A path loses large packets after sizeRounds rounds in
@@ -25,17 +28,23 @@ const (
 type Ping struct {
 	Node overlay.Number
 	Size int // in bytes, with the IP header
+	MTU  int // of the link of the node that has sent the request
+	// IsRequest is true for a ping that Node has sent to this node.
+	IsRequest bool
 }
 
 // packetSizes finds the nodes whose path loses only large packets, in either direction. The zero value is ready to use.
 type packetSizes struct {
-	full  int // the MTU of the link
+	mtu   int // of the link
 	paths map[overlay.Number]*pathSize
 }
 
 // A pathSize is what is known about the path to a node since a ping of the full size came back.
 type pathSize struct {
-	due time.Time
+	// peerMTU is that of the other node's link; 0 until one of its pings has arrived. Hosts can have different MTUs, and TCP then keeps to
+	// the smaller one. So that is the full size, and there is no verdict while it is not known.
+	peerMTU int
+	due     time.Time
 	// evidence counts the small pings that came back. rounds is 0 without a ping on its way, and grows with each round without an answer.
 	rounds, evidence int
 	// largest is the size of the largest ping that came back, and limit that size at the last verdict. limit is 0 without a verdict.
@@ -47,49 +56,70 @@ func (p *pathSize) searches() bool {
 	return p.rounds > 0 && p.evidence < sizeRounds && p.rounds <= quickRounds
 }
 
-// updateSizes adds the answers since the last call, and returns the pings to send now. It forgets all nodes but the given ones.
-func (s *packetSizes) updateSizes(now time.Time, full int, nodes map[overlay.Number]none, answers []Ping) (send []Ping) {
+// updateSizes adds the pings that have arrived since the last call, and returns those to send now. It forgets all nodes but the given ones.
+func (s *packetSizes) updateSizes(now time.Time, mtu int, nodes map[overlay.Number]none, arrived []Ping) (send []Ping) {
 	if s.paths == nil {
 		s.paths = map[overlay.Number]*pathSize{}
 	}
 	maps.DeleteFunc(s.paths, func(n overlay.Number, _ *pathSize) bool { _, is := nodes[n]; return !is })
-	if full != s.full { // a verdict stays until the next one
+	if mtu != s.mtu {
 		for _, p := range s.paths {
-			*p = pathSize{limit: p.limit}
+			p.beginAgain(p.peerMTU)
 		}
-		s.full = full
+		s.mtu = mtu
 	}
-	for _, answer := range answers {
-		switch p := s.paths[answer.Node]; {
-		case p == nil:
-		case answer.Size >= full:
-			*p = pathSize{due: now.Add(sizeRest)}
-		case p.rounds > 0 && p.evidence < sizeRounds:
-			p.add(answer.Size)
+	asking := map[overlay.Number]none{}
+	for _, ping := range arrived {
+		if ping.IsRequest && ping.Size == smallPing {
+			asking[ping.Node] = none{}
 		}
+		if p := s.paths[ping.Node]; p != nil {
+			p.add(now, mtu, ping)
+		}
+	}
+	for n := range asking {
+		send = append(send, Ping{Node: n, Size: helloPing, MTU: mtu})
 	}
 	for n := range nodes {
 		if s.paths[n] == nil {
 			s.paths[n] = &pathSize{rounds: 1} // in doubt, so that a restart of this process does not end a fault
 		}
 		if p := s.paths[n]; !now.Before(p.due) {
-			for _, size := range p.nextRound(now, full) {
-				send = append(send, Ping{n, size})
+			for _, size := range p.nextRound(now, p.full(mtu)) {
+				send = append(send, Ping{Node: n, Size: size, MTU: mtu})
 			}
 		}
 	}
 	return send
 }
 
-// add records a ping below the full size that came back.
-func (p *pathSize) add(size int) {
-	p.largest = max(p.largest, size)
-	if size != smallPing {
-		return
-	}
-	p.rounds = 1
-	if p.evidence++; p.evidence == sizeRounds {
-		p.limit = p.largest
+// full returns the size that the path must carry. mtu is that of this node's link.
+func (p *pathSize) full(mtu int) int { return min(mtu, cmp.Or(p.peerMTU, mtu)) }
+
+// beginAgain forgets the pings with a former MTU. A verdict stays until the next one.
+func (p *pathSize) beginAgain(peerMTU int) { *p = pathSize{peerMTU: peerMTU, limit: p.limit} }
+
+// add records a ping that has arrived.
+func (p *pathSize) add(now time.Time, mtu int, ping Ping) {
+	switch {
+	case ping.IsRequest && p.peerMTU == 0:
+		p.peerMTU = ping.MTU
+	case ping.IsRequest:
+		if ping.MTU != p.peerMTU {
+			p.beginAgain(ping.MTU)
+		}
+	case ping.Size >= p.full(mtu):
+		*p = pathSize{peerMTU: p.peerMTU, due: now.Add(sizeRest)}
+	case p.rounds == 0, p.evidence == sizeRounds, ping.Size == helloPing:
+	case ping.Size != smallPing:
+		p.largest = max(p.largest, ping.Size)
+	case p.peerMTU == 0:
+		p.evidence = 1
+	default:
+		p.largest, p.rounds = max(p.largest, smallPing), 1
+		if p.evidence++; p.evidence == sizeRounds {
+			p.limit = p.largest
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -12,6 +13,8 @@ import (
 // A narrowLink leads to node 2.
 type narrowLink struct {
 	mtu, passes int
+	peerMTU     int     // 0: the same
+	noDaemon    bool    // only the kernel of the peer answers
 	loss        float64 // of a request and its answer together
 	noPings     bool
 	rng         *rand.Rand
@@ -42,6 +45,9 @@ func (l *narrowLink) Answers() (map[overlay.Number]none, error) {
 func (l *narrowLink) Ping(p Ping) {
 	if l.pings++; p.Size <= l.passes && !l.noPings && l.rng.Float64() >= l.loss {
 		l.echoes = append(l.echoes, p)
+		if p.Size == smallPing && !l.noDaemon {
+			l.echoes = append(l.echoes, Ping{Node: 2, Size: helloPing, MTU: cmp.Or(l.peerMTU, l.mtu), IsRequest: true})
+		}
 	}
 }
 
@@ -116,5 +122,29 @@ func TestANodeThatAnswersNoPingsStillAnswersAndCostsFewPings(t *testing.T) {
 	l.noPings = true
 	if r := l.run(t, 10*time.Minute, nil); len(r.Answering) != 1 || l.pings > 5*64 {
 		t.Errorf("got %+v after %d pings", r, l.pings)
+	}
+}
+
+func TestAPeerWithASmallerMTUIsNoFault(t *testing.T) {
+	t.Parallel()
+	for _, noDaemon := range []bool{true, false} {
+		l := newNarrowLink(8870, 1370)
+		l.peerMTU, l.noDaemon = 1370, noDaemon
+		r := l.run(t, 10*time.Minute, func(r Result) {
+			if len(r.Silent) > 0 {
+				t.Fatalf("without a daemon: %t: got %+v", noDaemon, r)
+			}
+		})
+		if !noDaemon && len(r.Answering) != 1 {
+			t.Errorf("got %+v", r)
+		}
+	}
+}
+
+func TestANodeInDoubtLearnsTheMTUOfOneThatDoesNotProbeIt(t *testing.T) {
+	t.Parallel()
+	asked := []Ping{{Node: 7, Size: smallPing, IsRequest: true}, {Node: 8, Size: helloPing, IsRequest: true}}
+	if got, want := new(packetSizes).updateSizes(time.Now(), 1370, nil, asked), []Ping{{Node: 7, Size: helloPing, MTU: 1370}}; !slices.Equal(got, want) {
+		t.Errorf("sends %v, want %v", got, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
@@ -39,7 +40,7 @@ func openPing(router string) (*pingSocket, error) {
 	if err == nil {
 		err = errors.Join(unix.BindToDevice(s.descriptor, overlay.VXLANLink), enlarge(s.descriptor, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, pingSocketCapacity),
 			enlarge(s.descriptor, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, pingSocketCapacity),
-			unix.SetsockoptInt(s.descriptor, unix.SOL_RAW, unix.ICMP_FILTER, ^(1<<ipv4.ICMPTypeEchoReply)))
+			unix.SetsockoptInt(s.descriptor, unix.SOL_RAW, unix.ICMP_FILTER, ^(1<<ipv4.ICMPTypeEchoReply|1<<ipv4.ICMPTypeEcho)))
 	}
 	if err != nil {
 		s.close()
@@ -65,18 +66,18 @@ func (s *pingSocket) MTU() (int, error) {
 	return int(request.Uint32()), err
 }
 
-// Ping sends a ping. One that the kernel refuses counts as lost.
+// Ping sends a ping, with the MTU as its sequence number. One that the kernel refuses counts as lost.
 func (s *pingSocket) Ping(p Ping) {
 	if s.secret[p.Node] == "" {
 		s.secret[p.Node] = rand.Text()
 	}
 	data := make([]byte, p.Size-echoHeaders)
 	copy(data, s.secret[p.Node])
-	packet, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{Data: data}}).Marshal(nil) // an echo is always valid
+	packet, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{Seq: p.MTU, Data: data}}).Marshal(nil) // an echo is always valid
 	_ = unix.Sendto(s.descriptor, packet, 0, &unix.SockaddrInet4{Addr: p.Node.NextHop().As4()})
 }
 
-// Echoes returns the pings that have come back since the last call. It does not wait.
+// Echoes returns the pings that have come back or arrived since the last call. It does not wait.
 func (s *pingSocket) Echoes() (all []Ping, err error) {
 	packet := make([]byte, smallPing)
 	for {
@@ -88,9 +89,13 @@ func (s *pingSocket) Echoes() (all []Ping, err error) {
 		case err != nil:
 			return nil, err
 		case size >= smallPing:
-			n := overlay.Number(binary.BigEndian.Uint16(packet[14:])) // the end of the source address
-			if secret := s.secret[n]; secret != "" && bytes.HasPrefix(packet[echoHeaders:], []byte(secret)) {
-				all = append(all, Ping{n, size})
+			source := netip.AddrFrom4([4]byte(packet[12:]))
+			p := Ping{Node: overlay.Number(binary.BigEndian.Uint16(packet[14:])), Size: size, MTU: int(binary.BigEndian.Uint16(packet[echoHeaders-2:]))}
+			p.IsRequest = packet[ipv4.HeaderLen] == byte(ipv4.ICMPTypeEcho) && p.MTU > helloPing
+			secret := s.secret[p.Node]
+			isAnswer := secret != "" && bytes.HasPrefix(packet[echoHeaders:], []byte(secret))
+			if source == p.Node.NextHop() && (p.IsRequest || isAnswer) {
+				all = append(all, p)
 			}
 		}
 	}

@@ -31,6 +31,8 @@ var routerSettings = [][2]string{
 	{"ipv4/conf/default/route_localnet", "1"}, // for the name server
 	{"ipv4/conf/all/send_redirects", "0"},
 	{"ipv4/conf/default/send_redirects", "0"},
+	// All routers have the same address on the link to their host, so another router would drop an error from that address.
+	{"ipv4/icmp_errors_use_inbound_ifaddr", "1"},
 	{"ipv4/icmp_ratelimit", "0"},            // else the router refuses only the first connections at once
 	{"ipv6/conf/default/disable_ipv6", "1"}, // links with IPv6 addresses turn it on
 	{"ipv6/conf/all/forwarding", "1"},
