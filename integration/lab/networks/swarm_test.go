@@ -59,7 +59,7 @@ func newSwarm(t *testing.T) *swarm {
 	for name := range s.Hosts {
 		s.Must(name, page)
 	}
-	s.Must("outside", "HOSTNAME=outside busybox httpd -p 0.0.0.0:8080 -h /tmp/srv")
+	s.Must("outside", "WHO=outside busybox httpd -p 0.0.0.0:8080 -h /tmp/srv")
 	s.Must("m1", services)
 	s.converges(4)
 	return s
@@ -74,15 +74,15 @@ func (s *swarm) join(host string) {
 // create creates a service with the name and flags that follow.
 const create = "ctl service create -q -d --no-resolve-image --update-monitor 1s --name "
 
-// page creates a page on a host that shows the host name of the server, the address of the client and
+// page creates a page on a host that shows the name of the server, the address of the client and
 // its query.
 const page = `mkdir -p /tmp/srv/cgi-bin && cd /tmp/srv/cgi-bin && ` +
-	`printf '#!/bin/sh\necho Content-type: text/plain; echo; echo $HOSTNAME $REMOTE_ADDR $QUERY_STRING\n' >who && chmod 755 who`
+	`printf '#!/bin/sh\necho Content-type: text/plain; echo; echo $WHO $REMOTE_ADDR $QUERY_STRING\n' >who && chmod 755 who`
 
 // server is the image and command of an HTTP server with the page. Its task gets connections once it listens
 // at port 8080, which is 1F90 in hexadecimal. When it is stopped, it accepts no new connection and
 // finishes the open ones.
-const server = `--health-cmd 'grep -q :1F90 /proc/net/tcp' --health-start-interval 100ms --hostname '{{.Service.Name}}-{{.Task.Slot}}' --mount type=bind,source=/tmp/srv,target=/srv,readonly --stop-grace-period 5s ` +
+const server = `--health-cmd 'grep -q :1F90 /proc/net/tcp' --health-start-interval 100ms --env 'WHO={{.Service.Name}}-{{.Task.Slot}}' --mount type=bind,source=/tmp/srv,target=/srv,readonly --stop-grace-period 5s ` +
 	`alpine sh -c 'httpd -f -p 0.0.0.0:8080 -h /srv & trap "kill $!; sleep 1; exit 0" TERM; wait'`
 
 // converges waits until all tasks of all services run.
