@@ -130,7 +130,7 @@ func oldRequest(task []byte) *dispatchv1.SessionRequest {
 		}},
 		Conditions: &dispatchv1.NodeConditions{UnresponsiveTasks: []*modelv1.UnresponsiveTask{{Task: task, Since: 1}, {Task: former, Stuck: true}}},
 	}
-	req.Conditions.Peers = &dispatchv1.PeerReport{Answering: []uint32{7}, Silent: []uint32{1}, Fault: "the port is in use"}
+	req.Conditions.Peers = &dispatchv1.PeerReport{Answering: []uint32{7}, Silent: []uint32{1}, Fault: "the port is in use", PassingMtu: 1300}
 	req.Conditions.LogDiskFault = &modelv1.LogDiskFault{Cause: modelv1.LogDiskFault_CAUSE_HUNG, Directory: "/var/log/skep", Since: 1}
 	req.Conditions.MisplacedData = []*modelv1.MisplacedData{{Task: task, Filled: "/data", Volume: "db", Target: "/date"}}
 	req.Conditions.Deletions = &dispatchv1.VolumeDeletions{Last: &modelv1.DeletionMark{List: former, Number: 1},
