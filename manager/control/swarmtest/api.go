@@ -3,6 +3,7 @@ package swarmtest
 import (
 	"context"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
@@ -84,17 +85,22 @@ func (w *World) View(ref string) *controlv1.ServiceView {
 }
 
 // Update applies change to the current spec and template of a service, and sends the
-// result.
+// result. Like ctl, it starts again if the leader has changed the service in between.
 func (w *World) Update(ref string, change func(*controlv1.UpdateServiceRequest)) error {
 	w.Helper()
-	v := w.View(ref)
-	req := &controlv1.UpdateServiceRequest{
-		RequestId: NewRequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion(),
-		Spec: proto.CloneOf(v.GetService().GetSpec()), Template: proto.CloneOf(v.GetTemplate()),
+	for {
+		v := w.View(ref)
+		version := v.GetService().GetMeta().GetVersion()
+		req := &controlv1.UpdateServiceRequest{
+			RequestId: NewRequestID(), Ref: ref, Version: version,
+			Spec: proto.CloneOf(v.GetService().GetSpec()), Template: proto.CloneOf(v.GetTemplate()),
+		}
+		change(req)
+		_, err := w.API.UpdateService(w.Ctx(), req)
+		if !errdefs.IsAborted(err) || w.View(ref).GetService().GetMeta().GetVersion() == version {
+			return err
+		}
 	}
-	change(req)
-	_, err := w.API.UpdateService(w.Ctx(), req)
-	return err
 }
 
 // SetAvailability changes the availability of a node.
