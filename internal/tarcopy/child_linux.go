@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -41,6 +42,8 @@ const (
 	requestVariable = "SKEP_COPY"
 	// The child has these descriptors.
 	childTree, childContainer = 3, 4
+	// childExitTime is the time in which the child must exit after its copy has failed.
+	childExitTime = 2 * time.Second
 	// maxChildError limits the message of the child, in characters. The rest is cut off.
 	maxChildError = 2 * unix.PathMax
 	// spareThreads is how many threads the child starts before it joins the cgroups, whose limit can refuse later ones.
@@ -100,14 +103,16 @@ func (c Child) run(ctx context.Context, req childRequest, transfer func(in io.Wr
 	if err != nil {
 		return err
 	}
-	ctx, kill := context.WithCancelCause(ctx)
-	defer kill(nil)
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	var message bytes.Buffer
 	cmd := exec.CommandContext(ctx, "/proc/self/exe") // the same version, also after an upgrade has replaced the file
 	cmd.Args, cmd.Env = []string{childName}, []string{requestVariable + "=" + string(text), "GOMAXPROCS=1", "GOGC=25", "GOTRACEBACK=none"}
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{c.Tree.dir, c.Container}, &message
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
+	// Without its pipes, the child removes the file that it has begun and exits. It is killed only if it hangs.
+	cmd.Cancel, cmd.WaitDelay = func() error { return errors.Join(in.Close(), out.Close()) }, childExitTime
 	if err = errors.Join(inErr, outErr); err == nil {
 		err = cmd.Start()
 	}
@@ -115,7 +120,7 @@ func (c Child) run(ctx context.Context, req childRequest, transfer func(in io.Wr
 		return fmt.Errorf("start the copy: %w", err)
 	}
 	if err := errors.Join(transfer(in, out), in.Close()); err != nil {
-		kill(err)
+		stop(err)
 	}
 	if err := cmd.Wait(); err == nil || ctx.Err() != nil {
 		return context.Cause(ctx)

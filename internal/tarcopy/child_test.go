@@ -97,3 +97,17 @@ func TestAKilledCopyNamesACommandThatNeedsNoMemoryOfTheTask(t *testing.T) {
 		t.Errorf("got %v, want the command that replaces the task", err)
 	}
 }
+
+func TestAChildWhoseClientIsLostLeavesNoPartOfAFile(t *testing.T) {
+	t.Parallel()
+	for _, before := range []map[string]string{nil, {"a": "old"}} {
+		dir := makeTree(t, before)
+		want := strings.Join(list(t, dir), " ")
+		c, _ := newChild(t, dir)
+		// The part is larger than a pipe, so the child has begun the file.
+		part := io.MultiReader(io.LimitReader(archiveOf(t, strings.Repeat("n", 8<<20)), 4<<20), iotest.ErrReader(io.ErrUnexpectedEOF))
+		if err := c.Extract(t.Context(), part, "/", nil, false); err == nil || strings.Join(list(t, dir), " ") != want {
+			t.Errorf("got %v and %.50q, want an error and %q", err, list(t, dir), want)
+		}
+	}
+}

@@ -16,7 +16,7 @@ import (
 )
 
 // Extract writes an archive to a path. source describes the archive of [Tree.Archive] and decides
-// the names; another archive is refused. Without it, the archive goes into the directory to as it is. owner keeps the owners and
+// the names; another archive is refused. Without it, the archive goes into the directory to as it is. owner isPrecious the owners and
 // all bits of the modes; otherwise new files belong to this process, or to the root of IDs. Attributes of directories that
 // exist do not change.
 func (t *Tree) Extract(from io.Reader, to string, source *Source, owner bool) error {
@@ -28,11 +28,8 @@ func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) 
 	dir := path.Clean("/" + to)
 	if source != nil {
 		var err error
-		if dir, e.name, e.existing, err = t.target(*source, to); err != nil {
+		if dir, e.name, err = t.target(*source, to); err != nil {
 			return err
-		}
-		if e.existing != nil {
-			defer e.existing.Close()
 		}
 		e.hasFirst = source.Name != "."
 	}
@@ -60,10 +57,10 @@ func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) 
 type extractor struct {
 	base *Tree
 	naming
-	existing *os.File // gets the content of the only entry; nil if the target does not exist
-	replaces bool     // an entry gets a new file, and not the content of an existing one
-	owner    bool
-	ids      idmap.Map
+	// scratch is true if nobody uses the destination before all of it is synced, so that a replaced file needs no care.
+	scratch bool
+	owner   bool
+	ids     idmap.Map
 	// all is true for [Tree.ExtractAll] and [Tree.ExtractLayer]: the copy also gets extended attributes and the times of links.
 	all  bool
 	dirs []*tar.Header // directories that were made, with their new names
@@ -164,113 +161,77 @@ func (e *extractor) makeDir(dir int, name, at string, h *tar.Header) error {
 
 // writeFile writes a regular file. If it fails, an existing file has its old content, and a new one is gone.
 func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Reader) error {
-	if e.existing == nil {
-		if err := e.writeNew(dir, name, h, content); !errors.Is(err, unix.EEXIST) {
-			return err
-		}
+	f, err := create(dir, name)
+	if err == nil {
+		return removeAfterError(dir, name, errors.Join(e.complete(f, h, content), f.Close()))
+	} else if !errors.Is(err, unix.EEXIST) {
+		return err
 	}
-	if e.replaces {
-		return e.replace(dir, name, h, content)
+	var old unix.Stat_t
+	if err := unix.Fstatat(dir, name, &old, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return err
 	}
-	return afterArrival(content, h.Size, openDir(dir), func(content *io.SectionReader) error {
-		f, err := e.openExisting(dir, name)
-		if errors.Is(err, errNeedsNewFile) {
-			return e.replace(dir, name, h, content)
-		} else if err != nil {
-			return err
-		}
-		if err = fillHoles(f, h.Size); err == nil {
-			err = overwrite(f, content)
-		}
-		if err == nil {
-			err = e.setAttributes(f, h)
-		}
-		return errors.Join(err, f.Close())
-	})
-}
-
-func (e *extractor) writeNew(dir int, name string, h *tar.Header, content io.Reader) error {
-	f, err := openDir(dir).create(name)
+	isPrecious, temporary := isKind(&old, unix.S_IFREG) && !e.scratch, temporaryName()
+	if !isPrecious {
+		f, err = create(dir, temporary)
+	} else if f, err = createSuccessor(dir, name, temporary, &old); err != nil {
+		return e.overwrite(dir, name, h, content)
+	}
 	if err != nil {
 		return err
 	}
-	if err = fill(f, content); err == nil {
-		err = e.setAttributes(f, h)
+	if err = e.complete(f, h, content); err == nil && isPrecious {
+		err = f.Sync() // otherwise a power failure could leave neither of the two files
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return errors.Join(err, remove(dir, name))
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = unix.Renameat(dir, temporary, dir, name)
 	}
-	return nil
-}
-
-// replace gives a name a new file, when that is complete.
-func (e *extractor) replace(dir int, name string, h *tar.Header, content io.Reader) error {
-	temporary := temporaryName()
-	if err := e.writeNew(dir, temporary, h, content); err != nil {
-		return err
-	}
-	err := unix.Renameat(dir, temporary, dir, name)
 	if errors.Is(err, unix.EISDIR) {
 		err = errIsDirectory
 	}
+	return removeAfterError(dir, temporary, err)
+}
+
+// createSuccessor creates the file temporary with the owner of the file name, to replace that file. It fails if name is mounted,
+// or if this process may not write to the directory or give a file to that owner.
+func createSuccessor(dir int, name, temporary string, old *unix.Stat_t) (*os.File, error) {
+	if isMountPoint(dir, name) {
+		return nil, unix.EBUSY
+	}
+	f, err := create(dir, temporary)
 	if err != nil {
-		return errors.Join(err, remove(dir, temporary))
-	}
-	return nil
-}
-
-// fillHoles gives the beginning of a sparse file its space, so that a full disk cannot stop [overwrite] in the middle.
-func fillHoles(f *os.File, size int64) error {
-	s, err := stat(f)
-	if err != nil || min(size, s.Size) == 0 {
-		return err
-	}
-	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, min(size, s.Size)); !errors.Is(err, unix.EOPNOTSUPP) {
-		return err
-	}
-	return nil
-}
-
-var errIsDirectory = errors.New("it exists and is a directory")
-
-// errNeedsNewFile means that a name belongs to no regular file, or to a program that runs.
-var errNeedsNewFile = errors.New("its content cannot be replaced")
-
-// openExisting opens the file whose content an entry replaces.
-func (e *extractor) openExisting(dir int, name string) (*os.File, error) {
-	found := e.existing
-	if found == nil {
-		fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return nil, err
-		}
-		found = os.NewFile(uintptr(fd), name)
-		defer found.Close()
-	}
-	if s, err := stat(found); err != nil {
 		return nil, err
-	} else if !isKind(s, unix.S_IFREG) {
-		return nil, errNeedsNewFile
 	}
-	f, err := reopen(found, unix.O_WRONLY)
-	if errors.Is(err, unix.ETXTBSY) {
-		return nil, errNeedsNewFile
+	if err := f.Chown(int(old.Uid), int(old.Gid)); err != nil {
+		return nil, errors.Join(err, f.Close(), remove(dir, temporary))
 	}
-	return f, err
+	return f, nil
 }
 
-// An openDir is the descriptor of a directory.
-type openDir int
+// complete gives a new file the content and the attributes of an entry.
+func (e *extractor) complete(f *os.File, h *tar.Header, content io.Reader) error {
+	if err := fill(f, content); err != nil {
+		return err
+	}
+	return e.setAttributes(f, h)
+}
 
-func (d openDir) create(name string) (*os.File, error) {
-	fd, err := unix.Openat(int(d), name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+// create creates a file that only its owner can open.
+func create(dir int, name string) (*os.File, error) {
+	fd, err := unix.Openat(dir, name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-func (d openDir) remove(name string) error { return remove(int(d), name) }
+// removeAfterError removes a file unless err is nil.
+func removeAfterError(dir int, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.Join(err, remove(dir, name))
+}
 
 // remove removes a name that is not a directory. It returns nil if there is none.
 func remove(dir int, name string) error {

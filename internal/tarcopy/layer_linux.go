@@ -31,7 +31,7 @@ const (
 // discards the tree and leaves the layer to containerd.
 func (t *Tree) ExtractLayer(from io.Reader, lowest bool) error {
 	base := &Tree{dir: t.dir, resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS}
-	e := &layerExtractor{extractor: extractor{base: base, replaces: true, owner: true, all: true}, lowest: lowest}
+	e := &layerExtractor{extractor: extractor{base: base, scratch: true, owner: true, all: true}, lowest: lowest}
 	defer e.leave()
 	err := eachEntry(from, nil, func(h *tar.Header, content io.Reader) error {
 		if err := e.extractEntry(h, content); err != nil {

@@ -1,25 +1,50 @@
 package tarcopy
 
 import (
+	"archive/tar"
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+
+	"golang.org/x/sys/unix"
 )
 
-// maxInMemory is the size up to which the new content of an existing file waits in memory.
+// This file writes into an existing file that a new one cannot replace, usually because it is mounted.
+
+// maxInMemory is the size up to which the new content of such a file waits in memory.
 const maxInMemory = 1 << 20
 
-// A spoolDir creates and removes the file in which larger content waits. It is the directory of the existing file.
-type spoolDir interface {
-	create(name string) (*os.File, error)
-	remove(name string) error
+// isMountPoint reports whether something is mounted on a name.
+func isMountPoint(dir int, name string) bool {
+	fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_XDEV})
+	if err == nil {
+		_ = unix.Close(fd) // nothing was written to it
+	}
+	return errors.Is(err, unix.EXDEV)
 }
 
-// afterArrival calls use when all of content has arrived, so that a broken connection or a full disk cannot damage an existing file.
-func afterArrival(content io.Reader, size int64, dir spoolDir, use func(*io.SectionReader) error) (err error) {
+// overwrite gives a regular file the content and the attributes of an entry, when all of the content has arrived.
+func (e *extractor) overwrite(dir int, name string, h *tar.Header, content io.Reader) error {
+	return afterArrival(content, h.Size, dir, func(content *io.SectionReader) error {
+		f, err := openToOverwrite(dir, name)
+		if err != nil {
+			return err
+		}
+		if err = fillHoles(f, h.Size); err == nil {
+			err = replaceContent(f, content)
+		}
+		if err == nil {
+			err = e.setAttributes(f, h)
+		}
+		return errors.Join(err, f.Close())
+	})
+}
+
+// afterArrival calls use when all of content has arrived, so that a broken connection cannot damage an existing file.
+// Large content waits in dir, in a file without a name.
+func afterArrival(content io.Reader, size int64, dir int, use func(*io.SectionReader) error) error {
 	if size <= maxInMemory {
 		data := make([]byte, size)
 		if _, err := io.ReadFull(content, data); err != nil {
@@ -28,36 +53,51 @@ func afterArrival(content io.Reader, size int64, dir spoolDir, use func(*io.Sect
 		return use(io.NewSectionReader(bytes.NewReader(data), 0, size))
 	}
 	name := temporaryName()
-	spool, err := dir.create(name)
+	spool, err := create(dir, name)
 	if err != nil {
 		return fmt.Errorf("a large file replaces another through a temporary file in its directory: %w", err)
 	}
-	if onWindows { // it cannot remove an open file
-		defer func() { err = errors.Join(err, dir.remove(name)) }()
-	} else if err := dir.remove(name); err != nil {
-		return errors.Join(err, spool.Close())
-	}
 	defer spool.Close()
+	if err := remove(dir, name); err != nil {
+		return err
+	}
 	if err := fill(spool, content); err != nil {
 		return err
 	}
 	return use(io.NewSectionReader(spool, 0, size))
 }
 
-func temporaryName() string { return ".ctl-cp-" + rand.Text() }
-
-// fill writes content to an empty file. Its errors lack the name of the file, which the caller adds.
-func fill(f *os.File, content io.Reader) error {
-	_, err := copyContent(f, content)
-	if ofFile, is := err.(*os.PathError); is && ofFile.Path == f.Name() { //nolint:errorlint // only the write
-		return ofFile.Err
+// openToOverwrite opens a regular file. It opens no device or pipe, also if a process has just put one in its place.
+func openToOverwrite(dir int, name string) (*os.File, error) {
+	fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	found := os.NewFile(uintptr(fd), name)
+	defer found.Close()
+	if s, err := stat(found); err != nil {
+		return nil, err
+	} else if !isKind(s, unix.S_IFREG) {
+		return nil, errors.New("it is no longer a regular file")
+	}
+	return reopen(found, unix.O_WRONLY)
 }
 
-// overwrite replaces the content of f and keeps the file itself, which can be mounted or have several names. The part that needs
-// more space goes first, so that f keeps its content on a full disk, unless the file system copies on write.
-func overwrite(f *os.File, content *io.SectionReader) error {
+// fillHoles gives the beginning of a sparse file its space, so that a full disk cannot stop [replaceContent] in the middle.
+func fillHoles(f *os.File, size int64) error {
+	s, err := stat(f)
+	if err != nil || min(size, s.Size) == 0 {
+		return err
+	}
+	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, min(size, s.Size)); !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	return nil
+}
+
+// replaceContent writes the part that needs more space first, so that f keeps its content on a full disk, unless the file
+// system copies on write.
+func replaceContent(f *os.File, content *io.SectionReader) error {
 	old, err := f.Stat()
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func TestAFileChangesOnlyIfAllOfItArrives(t *testing.T) {
 	}
 }
 
-func TestAFullDiskKeepsTheOldContent(t *testing.T) {
+func TestAFullDiskKeepsTheOldContentOfAMountedFile(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, testenv.Root)
 	dir := t.TempDir()
@@ -64,6 +64,15 @@ func TestAFullDiskKeepsTheOldContent(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	tree := openRoot(t, dir)
+	if err := tree.Extract(archiveOf(t, "old"), "/", nil, false); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount(dir+"/a", dir+"/a", "", unix.MS_BIND, ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := tree.Extract(archiveOf(t, "a longer text"), "/", nil, false); err != nil || list(t, dir)[0] != "a=a longer text" {
+		t.Fatalf("got %v and %q, want the new content", err, list(t, dir))
+	}
 	if err := tree.Extract(archiveOf(t, "old"), "/", nil, false); err != nil {
 		t.Fatal(err)
 	}
@@ -81,9 +90,29 @@ func TestAFullDiskKeepsTheOldContent(t *testing.T) {
 	if got, _ := os.ReadFile(dir + "/a"); !errors.Is(err, unix.ENOSPC) || !bytes.HasPrefix(got, []byte("old")) {
 		t.Errorf("a sparse file: %v and %.10q, want a full disk and the old content", err, got)
 	}
-	// A link gets a new file, as a program that runs does.
-	err = errors.Join(os.Rename(dir+"/a", dir+"/b"), os.Rename(dir+"/link", dir+"/a"), tree.Extract(archiveOf(t, "new"), "/", nil, false))
+	// A link gets a new file.
+	err = errors.Join(unix.Unmount(dir+"/a", 0), os.Rename(dir+"/a", dir+"/b"), os.Rename(dir+"/link", dir+"/a"), tree.Extract(archiveOf(t, "new"), "/", nil, false))
 	if target, _ := os.Readlink(dir + "/a"); !errors.Is(err, unix.ENOSPC) || target != "a" {
 		t.Errorf("a link: %v and the target %q, want a full disk and the old link", err, target)
+	}
+}
+
+// A file that is never written cannot be damaged when the copy is killed.
+func TestAReplacedFileIsNeverWrittenAndItsSuccessorHasItsOwner(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, testenv.Root)
+	for _, to := range []string{"data/v1/a", "link", "current/a-link"} {
+		dir := makeTree(t, map[string]string{"data/v1/a": "old", "data/v1/a-link": "-> ../v1/a", "current": "-> data/v1", "link": "-> /current/a-link"})
+		old, err := os.Open(dir + "/data/v1/a")
+		if err = errors.Join(err, os.Chown(dir+"/data/v1/a", 7, 8)); err != nil {
+			t.Fatal(err)
+		}
+		err = openRoot(t, dir).Extract(archiveOf(t, "new"), to, &Source{Name: "a"}, false)
+		before, _ := io.ReadAll(old)
+		after, _ := os.ReadFile(dir + "/data/v1/a")
+		var s unix.Stat_t
+		if err := errors.Join(err, old.Close(), unix.Stat(dir+"/data/v1/a", &s)); err != nil || string(before)+string(after) != "oldnew" || s.Uid != 7 || s.Gid != 8 {
+			t.Errorf("%s: %v, %q in the old file and %q in one of %d:%d; want old, and new in one of 7:8", to, err, before, after, s.Uid, s.Gid)
+		}
 	}
 }

@@ -123,51 +123,30 @@ func (e *portableExtractor) makeDir(at string, h *tar.Header) error {
 
 // writeFile writes a regular file. If it fails, an existing file has its old content, and a new one is gone.
 func (e *portableExtractor) writeFile(at string, h *tar.Header, content io.Reader) error {
-	dir := dirOfRoot{e.root, path.Dir(at)}
-	existing, err := e.root.Lstat(at)
-	if err != nil {
-		return e.writeNew(dir, at, h, content)
+	old, err := e.root.Lstat(at)
+	exists := err == nil
+	if exists && old.IsDir() {
+		return errIsDirectory
 	}
-	return afterArrival(content, h.Size, dir, func(content *io.SectionReader) error {
-		if !existing.Mode().IsRegular() {
-			return e.writeNew(dir, at, h, content)
-		}
-		f, err := e.root.OpenFile(at, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(overwrite(f, content), f.Close()); err != nil {
-			return err
-		}
-		return e.setAttributes(at, h)
-	})
-}
-
-func (e *portableExtractor) writeNew(dir dirOfRoot, at string, h *tar.Header, content io.Reader) error {
-	if err := e.remove(at); err != nil {
-		return err
-	}
-	f, err := dir.create(path.Base(at))
+	temporary := path.Join(path.Dir(at), temporaryName())
+	f, err := e.root.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(fill(f, content), f.Close()); err != nil {
-		return errors.Join(err, e.root.Remove(at))
+	if err = fill(f, content); err == nil && exists {
+		err = f.Sync() // otherwise a power failure could leave neither of the two files
 	}
-	return e.setAttributes(at, h)
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = e.setAttributes(temporary, h)
+	}
+	if err == nil {
+		err = e.root.Rename(temporary, at)
+	}
+	if err != nil {
+		return errors.Join(err, e.root.Remove(temporary))
+	}
+	return nil
 }
-
-// A dirOfRoot is the directory with the given path below a root.
-type dirOfRoot struct {
-	root *os.Root
-	path string
-}
-
-func (d dirOfRoot) create(name string) (*os.File, error) {
-	return d.root.OpenFile(path.Join(d.path, name), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-}
-
-func (d dirOfRoot) remove(name string) error { return d.root.Remove(path.Join(d.path, name)) }
 
 func (e *portableExtractor) makeLink(at string, h *tar.Header) error {
 	switch {
@@ -194,7 +173,7 @@ func (e *portableExtractor) remove(at string) error {
 	case err != nil:
 		return err
 	case info.IsDir():
-		return errors.New("it exists and is a directory")
+		return errIsDirectory
 	}
 	return e.root.Remove(at)
 }

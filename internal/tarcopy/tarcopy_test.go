@@ -311,7 +311,7 @@ func TestAFileOfTheKernelIsNotCopied(t *testing.T) {
 	}
 }
 
-func TestAFileKeepsItsOtherNames(t *testing.T) { eachWay(t, testOtherNames) }
+func TestTheOtherNamesOfAReplacedFileKeepTheOldContent(t *testing.T) { eachWay(t, testOtherNames) }
 
 func testOtherNames(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"a": "new"}), makeTree(t, map[string]string{"a": "a longer old text"})
@@ -321,8 +321,8 @@ func testOtherNames(t *testing.T, transfer transferFunc) {
 	if err := transfer(t, from, "a", to, "a", false); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(list(t, to), " "); got != "a=new b=new" {
-		t.Errorf("got %s, want the new content under both names", got)
+	if got := strings.Join(list(t, to), " "); got != "a=new b=a longer old text" {
+		t.Errorf("got %s, want the new content only in a", got)
 	}
 }
 

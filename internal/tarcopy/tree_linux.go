@@ -121,21 +121,47 @@ func reopen(f *os.File, flags int) (*os.File, error) {
 func isKind(s *unix.Stat_t, kind uint32) bool { return s.Mode&unix.S_IFMT == kind }
 
 // target returns the directory for a copy, which exists, and the name of the copy in it. The name
-// "." means that the contents go into the directory itself. If the copy replaces the content of a
-// file, target also returns that file, to which a link can lead.
-func (t *Tree) target(s Source, to string) (dir, name string, existing *os.File, err error) {
+// "." means that the contents go into the directory itself.
+func (t *Tree) target(s Source, to string) (dir, name string, err error) {
 	clean := path.Clean("/" + to)
 	f, found, err := t.find(clean, true)
 	if errors.Is(err, os.ErrNotExist) {
-		return path.Dir(clean), path.Base(clean), nil, s.checkNew(to)
+		return path.Dir(clean), path.Base(clean), s.checkNew(to)
 	}
 	if err != nil {
-		return "", "", nil, err
-	}
-	if isKind(found, unix.S_IFREG) && s.mayReplace(to) {
-		return path.Dir(clean), path.Base(clean), f, nil
+		return "", "", err
 	}
 	defer f.Close()
+	if isKind(found, unix.S_IFREG) && s.mayReplace(to) {
+		return t.followLinks(clean)
+	}
 	name, err = s.nameIn(to, isKind(found, unix.S_IFDIR))
-	return clean, name, nil, err
+	return clean, name, err
+}
+
+// maxLinks is the number of links that Linux follows in one path.
+const maxLinks = 40
+
+// followLinks returns the directory and the name of the file to which an absolute path leads. It does not clean the directory,
+// because ".." after a link does not lead back.
+func (t *Tree) followLinks(at string) (dir, name string, err error) {
+	target := make([]byte, unix.PathMax)
+	for range maxLinks + 1 {
+		dir, name = path.Split(at)
+		parent, err := t.open(dir, unix.O_PATH|unix.O_DIRECTORY)
+		if err != nil {
+			return "", "", err
+		}
+		n, err := unix.Readlinkat(int(parent.Fd()), name, target)
+		_ = parent.Close()               // nothing was written to it
+		if errors.Is(err, unix.EINVAL) { // it is not a link
+			return dir, name, nil
+		} else if err != nil {
+			return "", "", &os.PathError{Op: "readlink", Path: at, Err: err}
+		}
+		if at = string(target[:n]); !path.IsAbs(at) {
+			at = dir + at
+		}
+	}
+	return "", "", &os.PathError{Op: "open", Path: at, Err: unix.ELOOP}
 }
