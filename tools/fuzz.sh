@@ -43,7 +43,8 @@ within) # what "go test" runs in place of a package's binary: COUNTx BINARY ...
 		path=$(go list "$dir")
 		echo "== $path"
 		go test -c -vet=off -ldflags=-s -fuzz . -o "$bin/test" "$dir"
-		(cd "$dir" && targets "$bin/test" -test.fuzztime "$1" -test.fuzzcachedir "$corpora/$path" </dev/null)
+		# By default, Go spends up to a minute on shortening each input that finds new coverage.
+		(cd "$dir" && targets "$bin/test" -test.fuzztime "$1" -test.fuzzminimizetime 1x -test.fuzzcachedir "$corpora/$path" </dev/null)
 	done
 	;;
 *)
