@@ -122,9 +122,9 @@ func (c *Contacts) Result(patience time.Duration) (r Result) {
 	answering, silent := c.Survey(patience)
 	for _, n := range answering {
 		switch p := c.paths[overlay.Number(n)]; { //nolint:gosec // the number of a node
-		case p.limit > 0:
-			silent, r.PassingSize = append(silent, n), min(cmp.Or(r.PassingSize, p.limit), p.limit)
-		case p.evidence == 0:
+		case p.passing > 0:
+			silent, r.PassingSize = append(silent, n), min(cmp.Or(r.PassingSize, p.passing), p.passing)
+		case p.smallAnswers == 0:
 			r.Answering = append(r.Answering, n)
 		}
 	}

@@ -45,15 +45,17 @@ type pathSize struct {
 	// the smaller one. So that is the full size, and there is no verdict while it is not known.
 	peerMTU int
 	due     time.Time
-	// evidence counts the small pings that came back. rounds is 0 without a ping on its way, and grows with each round without an answer.
-	rounds, evidence int
-	// largest is the size of the largest ping that came back, and limit that size at the last verdict. limit is 0 without a verdict.
-	largest, limit int
+	// openRounds is 0 without a ping on its way, and grows with each round without an answer.
+	openRounds int
+	// smallAnswers counts the small pings that came back. The verdict falls when it reaches sizeRounds.
+	smallAnswers int
+	// largest is the size of the largest ping that came back, and passing is that size at the last verdict, or 0 without a verdict.
+	largest, passing int
 }
 
 // searches reports whether the rounds follow each other quickly. They slow down after a verdict, and if the node answers no ping at all.
 func (p *pathSize) searches() bool {
-	return p.rounds > 0 && p.evidence < sizeRounds && p.rounds <= quickRounds
+	return p.openRounds > 0 && p.smallAnswers < sizeRounds && p.openRounds <= quickRounds
 }
 
 // updateSizes adds the pings that have arrived since the last call, and returns those to send now. It forgets all nodes but the given ones.
@@ -82,7 +84,7 @@ func (s *packetSizes) updateSizes(now time.Time, mtu int, nodes map[overlay.Numb
 	}
 	for n := range nodes {
 		if s.paths[n] == nil {
-			s.paths[n] = &pathSize{rounds: 1} // in doubt, so that a restart of this process does not end a fault
+			s.paths[n] = &pathSize{openRounds: 1} // in doubt, so that a restart of this process does not end a fault
 		}
 		if p := s.paths[n]; !now.Before(p.due) {
 			for _, size := range p.nextRound(now, p.full(mtu)) {
@@ -97,7 +99,7 @@ func (s *packetSizes) updateSizes(now time.Time, mtu int, nodes map[overlay.Numb
 func (p *pathSize) full(mtu int) int { return min(mtu, cmp.Or(p.peerMTU, mtu)) }
 
 // beginAgain forgets the pings with a former MTU. A verdict stays until the next one.
-func (p *pathSize) beginAgain(peerMTU int) { *p = pathSize{peerMTU: peerMTU, limit: p.limit} }
+func (p *pathSize) beginAgain(peerMTU int) { *p = pathSize{peerMTU: peerMTU, passing: p.passing} }
 
 // add records a ping that has arrived.
 func (p *pathSize) add(now time.Time, mtu int, ping Ping) {
@@ -110,15 +112,15 @@ func (p *pathSize) add(now time.Time, mtu int, ping Ping) {
 		}
 	case ping.Size >= p.full(mtu):
 		*p = pathSize{peerMTU: p.peerMTU, due: now.Add(sizeRest)}
-	case p.rounds == 0, p.evidence == sizeRounds, ping.Size == helloPing:
+	case p.openRounds == 0, p.smallAnswers == sizeRounds, ping.Size == helloPing:
 	case ping.Size != smallPing:
 		p.largest = max(p.largest, ping.Size)
 	case p.peerMTU == 0:
-		p.evidence = 1
+		p.smallAnswers = 1
 	default:
-		p.largest, p.rounds = max(p.largest, smallPing), 1
-		if p.evidence++; p.evidence == sizeRounds {
-			p.limit = p.largest
+		p.largest, p.openRounds = max(p.largest, smallPing), 1
+		if p.smallAnswers++; p.smallAnswers == sizeRounds {
+			p.passing = p.largest
 		}
 	}
 }
@@ -127,16 +129,16 @@ func (p *pathSize) add(now time.Time, mtu int, ping Ping) {
 // distance to the limit, and a lost ping causes no wrong turn.
 func (p *pathSize) nextRound(now time.Time, full int) (sizes []int) {
 	sizes = []int{full}
-	if p.rounds > 0 && p.evidence < sizeRounds {
+	if p.openRounds > 0 && p.smallAnswers < sizeRounds {
 		for len(sizes) < fullPings {
 			sizes = append(sizes, full)
 		}
-		for base, step := max(p.largest, smallPing), sizeStep; p.evidence > 0 && base+step < full; step *= 2 {
+		for base, step := max(p.largest, smallPing), sizeStep; p.smallAnswers > 0 && base+step < full; step *= 2 {
 			sizes = append(sizes, base+step)
 		}
 		sizes = append(sizes, smallPing) // last, so that a short queue does not prefer it
 	}
-	p.rounds++
+	p.openRounds++
 	if p.due = now.Add(sizeRest); p.searches() {
 		p.due = now.Add(SurveyPause - early)
 	}
@@ -146,7 +148,7 @@ func (p *pathSize) nextRound(now time.Time, full int) (sizes []int) {
 // searchesSizes reports whether the next exchange should come after SurveyPause.
 func (s *packetSizes) searchesSizes() bool {
 	for _, p := range s.paths {
-		if p.rounds > 1 && p.searches() {
+		if p.openRounds > 1 && p.searches() {
 			return true
 		}
 	}

@@ -80,23 +80,18 @@ func (s *pingSocket) Ping(p Ping) {
 // Echoes returns the pings that have come back or arrived since the last call. It does not wait.
 func (s *pingSocket) Echoes() (all []Ping, err error) {
 	packet := make([]byte, smallPing)
-	for {
-		size, _, err := unix.Recvfrom(s.descriptor, packet, unix.MSG_TRUNC)
-		switch {
-		case errors.Is(err, unix.EAGAIN):
-			return all, nil
-		case errors.Is(err, unix.EINTR):
-		case err != nil:
-			return nil, err
-		case size >= smallPing:
-			source := netip.AddrFrom4([4]byte(packet[12:]))
-			p := Ping{Node: overlay.Number(binary.BigEndian.Uint16(packet[14:])), Size: size, MTU: int(binary.BigEndian.Uint16(packet[echoHeaders-2:]))}
-			p.IsRequest = packet[ipv4.HeaderLen] == byte(ipv4.ICMPTypeEcho) && p.MTU > helloPing
-			secret := s.secret[p.Node]
-			isAnswer := secret != "" && bytes.HasPrefix(packet[echoHeaders:], []byte(secret))
-			if source == p.Node.NextHop() && (p.IsRequest || isAnswer) {
-				all = append(all, p)
-			}
+	err = receiveAll(s.descriptor, packet, func(size int, _ unix.Sockaddr) {
+		if size < smallPing {
+			return
 		}
-	}
+		source := netip.AddrFrom4([4]byte(packet[12:]))
+		p := Ping{Node: overlay.Number(binary.BigEndian.Uint16(packet[14:])), Size: size, MTU: int(binary.BigEndian.Uint16(packet[echoHeaders-2:]))}
+		p.IsRequest = packet[ipv4.HeaderLen] == byte(ipv4.ICMPTypeEcho) && p.MTU > helloPing
+		secret := s.secret[p.Node]
+		isAnswer := secret != "" && bytes.HasPrefix(packet[echoHeaders:], []byte(secret))
+		if source == p.Node.NextHop() && (p.IsRequest || isAnswer) {
+			all = append(all, p)
+		}
+	})
+	return all, err
 }
