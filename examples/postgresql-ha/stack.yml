@@ -10,7 +10,6 @@ x-common: &common
 
 x-members: &members
   replicas: 3
-  endpoint_mode: dnsrr # with a virtual IP, a connection to a stopped member would reach another one
   placement: {max_replicas_per_node: 1}
 
 services:

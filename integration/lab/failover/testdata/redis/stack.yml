@@ -3,8 +3,7 @@ x-member: &member
   image: redis:7
   volumes: ["data:/data"]
   configs: [{source: member, target: /member.sh}]
-  # With a virtual IP, a connection to a member that has just stopped would reach another member.
-  deploy: {replicas: 3, endpoint_mode: dnsrr, placement: {max_replicas_per_node: 1}}
+  deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}
   x-skep: {health-action: withdraw, min-available: 2}
 
 x-times: &times {interval: 2s, timeout: 5s, start_interval: 1s, start_period: 10m}
