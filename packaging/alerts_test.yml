@@ -71,6 +71,20 @@ tests:
           - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
           - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
 
+  - name: the alert for a service that has lacked tasks for 7 minutes ends about 5 minutes after the repair
+    interval: 30s
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x30}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="a",service="db"}', values: 1x13 stale}
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="SkepServiceLacksTasks",service="db"}', value: 1}
+      - <<: *firing
+        eval_time: 12m
+        exp_samples: []
+
   - name: a service without a running task raises an alert within two minutes, but not during a restart or on a manager that is cut off
     interval: 30s
     input_series:

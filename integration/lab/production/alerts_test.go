@@ -38,9 +38,10 @@ func (s *swarm) awaitAlert(limit time.Duration, name, label, value string) {
 	s.awaitSeries(limit, fmt.Sprintf(`ALERTS{alertstate="firing", alertname=%q, %s=%q}`, name, label, value))
 }
 
-// awaitNoAlert ignores the speed of the disk, which all lab hosts share.
+// awaitNoAlert ignores the speed of the disk, which all lab hosts share. SkepServiceLacksTasks looks back over several faults and
+// can fire for 5 more minutes, so the test requires instead that no task is missing.
 func (s *swarm) awaitNoAlert() {
 	s.Helper()
-	const alerts = `ALERTS{alertname!="SkepSlowDisk"}`
+	const alerts = `ALERTS{alertname!~"SkepSlowDisk|SkepServiceLacksTasks"} or skep_cluster_missing_tasks`
 	s.printsOn(desk, alertLimit, query(alerts+" or absent("+alerts+")"), "{} => 1")
 }
