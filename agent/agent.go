@@ -99,6 +99,8 @@ type Config struct {
 	Generations Generations
 	// VolumeFindings may be nil.
 	VolumeFindings VolumeFindings
+	// Hostname returns the present name of the host, which replaces that in Description. May be nil.
+	Hostname func() string
 	// HostRoutes returns the IPv4 networks to which the host has a route. May be nil.
 	HostRoutes func() ([]string, error)
 	// HostAddresses returns the IP addresses of the host. May be nil.

@@ -256,3 +256,32 @@ func TestBootID(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAgentReportsANewHostNameWithinAMinute(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "agent")
+	synctest.Test(t, func(t *testing.T) {
+		m := serve(t)
+		m.set = &dispatchv1.Assignments{History: id.New().Bytes(), Index: 1, Complete: true}
+		node, renamedAt := id.New(), time.Now().Add(10*time.Second)
+		cfg := m.config(node, exectest.NewHost().Runtime(m.cluster, node), dir)
+		cfg.Hostname = func() string {
+			if time.Now().Before(renamedAt) {
+				return "old"
+			}
+			return "new"
+		}
+		_, stop := run(t, cfg)
+		defer stop()
+		for _, step := range []struct {
+			after time.Duration
+			want  string
+		}{{time.Second, "old"}, {describePeriod, "new"}} {
+			time.Sleep(step.after)
+			synctest.Wait()
+			if got := m.host.GetHostname(); got != step.want {
+				t.Errorf("the agent reports %q, want %q", got, step.want)
+			}
+		}
+	})
+}

@@ -162,6 +162,9 @@ func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription
 	if a.cfg.Description != nil {
 		proto.Merge(d, a.cfg.Description)
 	}
+	if a.cfg.Hostname != nil {
+		d.Hostname = a.cfg.Hostname()
+	}
 	a.addChanging(d)
 	if a.cfg.ClusterVolumes != nil { // after the history, so that the reports are not older
 		a.cfg.ClusterVolumes.Describe(d)

@@ -98,7 +98,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 			Id:   node.Bytes(),
 			Spec: &modelv1.NodeSpec{Role: modelv1.Role_ROLE_MANAGER, Availability: orActive(req.GetAvailability())},
 			Role: modelv1.Role_ROLE_MANAGER, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Current: record,
-			Description: &modelv1.NodeDescription{Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel, Address: at.host(), Routes: routes, Fips: n.cfg.FIPS},
+			Description: &modelv1.NodeDescription{Hostname: n.hostname(), Version: version.Version, FeatureLevel: version.FeatureLevel, Address: at.host(), Routes: routes, Fips: n.cfg.FIPS},
 		}}},
 		{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
 			RaftId: raftID, Node: node.Bytes(), Address: at.advertise,
@@ -214,7 +214,7 @@ func (n *Node) enroll(ctx context.Context, token ca.Token, req *localv1.JoinRequ
 	}
 	got, err := client.Enroll(ctx, client.Join{
 		Token: token, Remotes: withPort(req.GetRemotes()), Key: key,
-		Availability: orActive(req.GetAvailability()), Hostname: n.cfg.Hostname,
+		Availability: orActive(req.GetAvailability()), Hostname: n.hostname(),
 		FIPS: n.cfg.FIPS, Dial: n.cfg.Environment.dial(),
 	})
 	if err != nil {

@@ -49,7 +49,7 @@ func (l *local) Info(ctx context.Context, _ *localv1.InfoRequest) (*localv1.Info
 func (n *Node) info() *localv1.InfoResponse {
 	phase, life, fault := n.get()
 	out := &localv1.InfoResponse{
-		State: phase, Hostname: n.cfg.Hostname, Version: version.Version, StateDir: n.cfg.StateDir,
+		State: phase, Hostname: n.hostname(), Version: version.Version, StateDir: n.cfg.StateDir,
 		Fips: n.cfg.FIPS, FipsModule: n.cfg.FIPSModule, LeftoverContainers: n.leftoverCount(),
 	}
 	if fault != nil {

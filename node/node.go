@@ -203,6 +203,12 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 	return g.Wait()
 }
 
+// hostname returns the name that the operator has chosen, or else the present name of the host.
+func (n *Node) hostname() string {
+	present, _ := os.Hostname() // it does not fail on Linux
+	return cmp.Or(n.cfg.Hostname, present)
+}
+
 // open locks the state directory and creates the components that need no identity.
 func open(cfg Config) (*Node, error) {
 	for _, dir := range []string{cfg.StateDir, cfg.RunDir} {
@@ -217,11 +223,6 @@ func open(cfg Config) (*Node, error) {
 	var err error
 	if n.boot, err = bootID(cfg.BootIDFile); err != nil {
 		return nil, err
-	}
-	if n.cfg.Hostname == "" {
-		if n.cfg.Hostname, err = os.Hostname(); err != nil {
-			return nil, fmt.Errorf("hostname: %w: set it with --hostname", err)
-		}
 	}
 	if n.state, err = os.OpenRoot(cfg.StateDir); err != nil {
 		return nil, fmt.Errorf("open state directory: %w", err)

@@ -61,7 +61,7 @@ func (n *Node) sendReport(ctx context.Context, req *localv1.ReadReportRequest, s
 // of its tasks.
 func (n *Node) reportMask() *report.Mask {
 	m := &report.Mask{}
-	m.Keep(n.cfg.Hostname)
+	m.Keep(n.hostname())
 	m.AddSettings("SKEP_FLAGS=" + os.Getenv("SKEP_FLAGS") + " " + n.cfg.UnlockCommand + " " + n.cfg.UnlockSaveCommand + " " + n.cfg.BackupCommand)
 	for _, variable := range n.cfg.CredentialHelperEnv {
 		if !strings.HasPrefix(variable, "PATH=") && !strings.HasPrefix(variable, "HOME=") {

@@ -285,7 +285,7 @@ func (r *restoration) record(node id.ID, former *previousIdentity, cert *modelv1
 		Id:   node.Bytes(),
 		Spec: &modelv1.NodeSpec{Role: modelv1.Role_ROLE_MANAGER, Availability: orActive(r.opts.GetAvailability())},
 		Role: modelv1.Role_ROLE_MANAGER, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Current: cert,
-		Description: &modelv1.NodeDescription{Hostname: r.node.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel, Address: at.host(), Fips: r.node.cfg.FIPS},
+		Description: &modelv1.NodeDescription{Hostname: r.node.hostname(), Version: version.Version, FeatureLevel: version.FeatureLevel, Address: at.host(), Fips: r.node.cfg.FIPS},
 	}
 }
 

@@ -21,6 +21,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -377,7 +378,7 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		Cluster: w.cfg.Cluster, Node: w.cfg.Node, Task: t, Service: service,
 		Slot: a.assignment.GetSlot(), Revision: a.assignment.GetRevision(), CreatedIndex: a.assignment.GetCreatedIndex(),
 		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(), OneOff: a.template.GetOneOff(),
-		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
+		NodeHostname: cmp.Or(a.assignment.GetNodeHostname(), w.cfg.Hostname), Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
 		Pins: pinsOf(a.assignment), ReadFile: w.fileReader(t), Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
 		History:      w.currentHistory,

@@ -464,3 +464,13 @@ func TestApplyEndsWithItsContext(t *testing.T) {
 		<-f.applying
 	})
 }
+
+func TestATaskGetsTheHostNameThatItsAssignmentHas(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for name, want := range map[string]string{"previous": "previous", "": "h"} {
+			if got := f.spec(id.New(), &assigned{assignment: &dispatchv1.Assignment{NodeHostname: name}}).NodeHostname; got != want {
+				t.Errorf("with %q in the assignment: got %q, want %q", name, got, want)
+			}
+		}
+	})
+}

@@ -76,10 +76,13 @@ func OfDataPath(in Input) (fault Fault, found bool) {
 	return Fault{}, false
 }
 
-// dataPathDetails describes a fault of the data path. repair applies unless the path only loses large packets.
+// dataPathDetails describes a fault of the data path. repair applies unless the fault shows a better one.
 func dataPathDetails(fault *modelv1.DataPathFault, text, repair, effect string) Details {
 	d := Details{Text: text, Command: "ctl network check", OnHost: true}
 	switch mtu := fault.GetPassingMtu(); {
+	case fault.GetSameAddressAs() != "":
+		repair = `on the host whose address is wrong, run "ctl swarm leave" and join again with its own --advertise-addr`
+		d.Command, d.OnHost = "ip -brief address", true
 	case mtu >= networkspec.MinDataPathMTU:
 		repair = "large answers hang; a VPN or a tunnel between the hosts may have a smaller MTU than their links"
 		d.Command, d.OnHost = fmt.Sprintf("ctl swarm update --data-path-mtu %d", mtu), false
@@ -95,6 +98,8 @@ func unreachableText(fault *modelv1.DataPathFault) string {
 	switch {
 	case fault.GetCause() != "":
 		return text + ": " + fault.GetCause()
+	case fault.GetSameAddressAs() != "":
+		return text + ": it has the same address as " + fault.GetSameAddressAs()
 	case fault.GetPassingMtu() > 0:
 		return fmt.Sprintf("the data path to other nodes loses large packets: an MTU of %d passes", fault.GetPassingMtu())
 	}
@@ -102,10 +107,14 @@ func unreachableText(fault *modelv1.DataPathFault) string {
 }
 
 func lostPeersText(fault *modelv1.DataPathFault) string {
-	if mtu := fault.GetPassingMtu(); mtu > 0 {
-		return fmt.Sprintf("the data path to %s loses large packets: an MTU of %d passes", lostPeers(fault, ", "), mtu)
+	text := "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path"
+	switch {
+	case fault.GetSameAddressAs() != "":
+		return text + ": it has the same address as " + fault.GetSameAddressAs()
+	case fault.GetPassingMtu() > 0:
+		return fmt.Sprintf("the data path to %s loses large packets: an MTU of %d passes", lostPeers(fault, ", "), fault.GetPassingMtu())
 	}
-	return "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path; a firewall may block their UDP port"
+	return text + "; a firewall may block their UDP port"
 }
 
 // lostPeers joins the names of the lost peers.

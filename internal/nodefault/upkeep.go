@@ -2,6 +2,7 @@ package nodefault
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -11,6 +12,7 @@ import (
 const (
 	WrongClock      Code = "wrong_clock"
 	CertificateLate Code = "certificate_late"
+	HostRenamed     Code = "host_renamed"
 	OlderVersion    Code = "older_version"
 	VersionTooOld   Code = "version_too_old"
 )
@@ -36,6 +38,24 @@ var upkeepRows = []*Row{
 		applies: func(in Input) bool { return hasCertificate(in, Late) },
 		describe: func(in Input) Details {
 			return inDaemonLog("it has not renewed its certificate, which expires in " + duration(time.Unix(0, in.Node.GetCurrent().GetNotAfter()).Sub(in.Clock)))
+		},
+	},
+	{
+		Code: HostRenamed, Severity: Warning, Name: "host renamed",
+		Meaning: "The host has a new name. The node keeps the previous one, because services need it.",
+		applies: func(in Input) bool { return in.Node.GetDescription().GetRename() != nil },
+		describe: func(in Input) Details {
+			d := in.Node.GetDescription()
+			return Details{
+				Text: fmt.Sprintf("its host was renamed from %s to %s; the node keeps the previous name for %s",
+					d.GetHostname(), d.GetRename().GetHostname(), strings.Join(d.GetRename().GetServices(), ", ")),
+				Evidence: []string{
+					"these services have the name in a constraint, or a placeholder for it that can decide which data they find",
+					"the node takes the new name when no service needs the previous one; a constraint on node.id or on a label works with both names",
+					"to choose one of the names now, start the daemon with --hostname NAME",
+				},
+				Command: "ctl node ps " + in.Ref,
+			}
 		},
 	},
 	{

@@ -215,6 +215,7 @@ func (agg *aggregator) tick(ctx context.Context) error {
 		agg.mu.Lock()
 		deferred := agg.leases.tick(agg.now())
 		agg.leases.judgeDataPath(agg.cfg.Store.Snapshot(), agg.now())
+		agg.followRenames(agg.cfg.Store.Snapshot())
 		agg.exclusive.Tick()
 		agg.endLeases(agg.cfg.Store.Snapshot())
 		agg.keys.share(agg.cfg.Store.Snapshot(), agg.leases, agg.now())

@@ -131,6 +131,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: onlyContinues(snap, t),
 		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t), MustBeReachable: snap.MustBeReachable(t),
 		UnpacksEarly: canStart(t) && imagetrust.IsOff(snap.Cluster().GetImageTrust()),
+		NodeHostname: snap.Node(t.Node).GetDescription().GetHostname(),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
 	// The template of an ended task may be deleted, but the node has what it needs.

@@ -96,8 +96,12 @@ func (l *leases) dataPathVerdicts(snap *store.Snapshot, now time.Time) map[id.ID
 	}
 	verdicts := make(map[id.ID]*modelv1.DataPathFault, len(members))
 	for i, fault := range datapath.Judge(members, now) {
-		if fault.GetPassingMtu() != 0 && snap.FeatureLevel() < featurelevel.Seventh {
+		switch {
+		case fault == nil || !members[i].Connected: // Judge has returned the stored fault
+		case snap.FeatureLevel() < featurelevel.Seventh:
 			fault.PassingMtu = 0
+		default:
+			fault.SameAddressAs = datapath.SameAddressAs(members[i], members)
 		}
 		verdicts[members[i].ID] = fault
 	}

@@ -120,3 +120,22 @@ func TestAHostThatDiesAndReturnsHasNoFaultOfTheDataPath(t *testing.T) {
 	l.findThird()
 	l.run(time.Minute)
 }
+
+func TestTheFaultOfANodeNamesTheNodeWithTheSameAddress(t *testing.T) {
+	t.Parallel()
+	l := newDataPathLeader(t)
+	if l.Snapshot().FeatureLevel() < featurelevel.Seventh {
+		l.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Seventh}}})
+	}
+	l.loseThird()
+	for _, tt := range []struct{ address, want string }{{"10.9.0.3", ""}, {"10.9.0.2", "dev02"}} {
+		for n, address := range map[int]string{2: "10.9.0.2", 3: tt.address} {
+			l.observe(&logv1.NodeObservation{Node: clustertest.ID(n).Bytes(), Description: &modelv1.NodeDescription{
+				Hostname: fmt.Sprint("dev0", n), Address: address, WireguardKey: []byte{byte(n)}, FeatureLevel: featurelevel.Floor,
+			}})
+		}
+		if l.run(7 * time.Second); !l.fault(3).GetUnreachable() || l.fault(3).GetSameAddressAs() != tt.want || l.fault(2) != nil {
+			t.Errorf("%s: got %v and %v, want only node 3 unreachable, with the address of %q", tt.address, l.fault(2), l.fault(3), tt.want)
+		}
+	}
+}

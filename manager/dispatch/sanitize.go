@@ -103,6 +103,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
 	sanitizeClusterVolumes(out, d)
+	out.HostnameChosen = d.GetHostnameChosen()
 	out.VolumeGenerations = sanitizeGenerations(d.GetVolumeGenerations())
 	out.InputFirewall, out.Images = rpc.OneLine(d.GetInputFirewall(), maxName), sanitizeInventory(d.GetImages())
 	if save := d.GetUnlockKeySave(); save != nil {

@@ -181,7 +181,9 @@ func TestSanitizeKeepsEveryField(t *testing.T) {
 	d.VolumeGenerations[0].Id = nodeN(3).Bytes()
 	d.CsiNodes, d.ClusterVolumes = []*modelv1.CSINode{plugin}, []*modelv1.ClusterVolumeReport{volume}
 	d.Addresses, d.FloatingAddresses = []string{"10.0.0.1"}, []string{"10.0.0.2"}
-	if got := sanitizeDescription(d); !proto.Equal(got, d) {
+	got := sanitizeDescription(d)
+	d.Rename = nil // only the leader sets it
+	if !proto.Equal(got, d) {
 		t.Errorf("sanitized description = %v, want %v", got, d)
 	}
 	if got := sanitizeStatus(status); !proto.Equal(got, status) {

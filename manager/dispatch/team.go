@@ -42,17 +42,18 @@ func (w *assignedWork) followTeams(snap *store.Snapshot, a *dispatchv1.Assignmen
 	}
 }
 
-// storable returns a description without the fields that the feature level of the swarm does not allow. It keeps the
-// whole one for addWithheld.
-func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.NodeDescription) *modelv1.NodeDescription {
+// storable returns a description with the host name that the services need, and without the fields that the feature level of the
+// swarm does not allow. It keeps the whole one for addWithheld.
+func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, reported *modelv1.NodeDescription) *modelv1.NodeDescription {
 	delete(agg.withheld, node)
+	desc := withNeededHostname(snap, node, reported)
 	if snap.FeatureLevel() >= featurelevel.Seventh || desc == nil {
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.UnpinnedVolumes = nil
+	known.UnpinnedVolumes, known.Rename = nil, nil
 	if !proto.Equal(known, desc) {
-		agg.withheld[node] = withheldDescription{desc, snap.FeatureLevel()}
+		agg.withheld[node] = withheldDescription{reported, snap.FeatureLevel()}
 	}
 	return known
 }

@@ -76,6 +76,9 @@ var examples = map[nodefault.Code]edit{
 
 	nodefault.WrongClock:   func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.ClockAhead = -int64(time.Hour) },
 	nodefault.OlderVersion: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.FeatureLevel = featurelevel.Floor },
+	nodefault.HostRenamed: func(v *controlv1.NodeView, _ time.Time) {
+		v.Node.Description.Rename = &modelv1.HostRename{Hostname: "renamed", Services: []string{"db"}}
+	},
 	nodefault.VersionTooOld: func(v *controlv1.NodeView, now time.Time) {
 		v.Node.Description.FeatureLevel = featurelevel.Floor - 1
 		v.Node.Status.State, v.Node.Status.LostSince = modelv1.NodeState_NODE_STATE_UNKNOWN, now.Add(-time.Minute).UnixNano()

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func succeeds(n, old *modelv1.Node, name string, data []byte) bool {
 // isSameHost reports whether n is the host of old as a new node.
 func isSameHost(n, old *modelv1.Node) bool {
 	host := n.GetDescription().GetHostname()
-	return lookup.IsReady(n) && lookup.IsDown(old) && host != "" && host == old.GetDescription().GetHostname()
+	return lookup.IsReady(n) && lookup.IsDown(old) && host != "" && host == cmp.Or(old.GetDescription().GetRename().GetHostname(), old.GetDescription().GetHostname())
 }
 
 // succeedsNodeOf reports whether n is the host with the data of v as a new node. Before the first task of a pin, no id is

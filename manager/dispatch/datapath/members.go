@@ -30,6 +30,8 @@ type Member struct {
 	ID     id.ID
 	Number uint32
 	Name   string
+	// Address is where other nodes send their packets for it.
+	Address string
 	// Fault is the stored verdict, or nil.
 	Fault *modelv1.DataPathFault
 	// Connected is true if the leader knows that the host is running. Otherwise neither the node's report nor its silence counts.
@@ -45,7 +47,7 @@ func Members(snap *store.Snapshot) (members []Member) {
 	for n := range snap.NodesByNumber() {
 		if isMember(n, encrypted) {
 			x, _ := id.FromBytes(n.GetId()) // the store has checked it
-			members = append(members, Member{ID: x, Number: n.GetNumber(), Name: NameOf(n), Fault: n.GetStatus().GetDataPathFault()})
+			members = append(members, Member{ID: x, Number: n.GetNumber(), Name: NameOf(n), Address: store.DataAddressOf(n), Fault: n.GetStatus().GetDataPathFault()})
 		}
 	}
 	return members
@@ -62,6 +64,16 @@ func isMember(n *modelv1.Node, encrypted bool) bool {
 		return len(d.GetWireguardKey()) > 0
 	}
 	return !strings.Contains(address, ":") // packets without encryption need IPv4
+}
+
+// SameAddressAs returns the name of another connected member that has the address of m, or "".
+func SameAddressAs(m Member, members []Member) string {
+	for _, other := range members {
+		if other.ID != m.ID && other.Connected && other.Address == m.Address {
+			return other.Name
+		}
+	}
+	return ""
 }
 
 // NameOf returns the name of a node for the messages about it.

@@ -2469,7 +2469,9 @@ type Assignment struct {
 	// does not make the task healthy.
 	MustBeReachable bool `protobuf:"varint,12,opt,name=must_be_reachable,json=mustBeReachable,proto3" json:"must_be_reachable,omitempty"`
 	// The node may unpack a layer of the image before it knows the digest. False if the swarm has rules for trusted images.
-	UnpacksEarly  bool `protobuf:"varint,13,opt,name=unpacks_early,json=unpacksEarly,proto3" json:"unpacks_early,omitempty"`
+	UnpacksEarly bool `protobuf:"varint,13,opt,name=unpacks_early,json=unpacksEarly,proto3" json:"unpacks_early,omitempty"`
+	// The value of the placeholder .Node.Hostname. It can be a previous name of the host. Empty: the name that the agent has reported.
+	NodeHostname  string `protobuf:"bytes,14,opt,name=node_hostname,json=nodeHostname,proto3" json:"node_hostname,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2593,6 +2595,13 @@ func (x *Assignment) GetUnpacksEarly() bool {
 		return x.UnpacksEarly
 	}
 	return false
+}
+
+func (x *Assignment) GetNodeHostname() string {
+	if x != nil {
+		return x.NodeHostname
+	}
+	return ""
 }
 
 // Template is one revision of a service, with the data of the service that the agent
@@ -3443,7 +3452,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\xdf\x04\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\x84\x05\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3460,7 +3469,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	" \x01(\x03R\tstopGrace\x12Y\n" +
 	"\x0fcluster_volumes\x18\v \x03(\v20.skep.dispatch.v1.Assignment.ClusterVolumesEntryR\x0eclusterVolumes\x12*\n" +
 	"\x11must_be_reachable\x18\f \x01(\bR\x0fmustBeReachable\x12#\n" +
-	"\runpacks_early\x18\r \x01(\bR\funpacksEarly\x1aA\n" +
+	"\runpacks_early\x18\r \x01(\bR\funpacksEarly\x12#\n" +
+	"\rnode_hostname\x18\x0e \x01(\tR\fnodeHostname\x1aA\n" +
 	"\x13ClusterVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x03\n" +

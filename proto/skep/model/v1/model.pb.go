@@ -1690,7 +1690,7 @@ func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
 func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type LogDiskFault_Cause int32
@@ -1745,7 +1745,7 @@ func (x LogDiskFault_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogDiskFault_Cause.Descriptor instead.
 func (LogDiskFault_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type VolumeSnapshot_Method int32
@@ -1800,7 +1800,7 @@ func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
 func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -4751,8 +4751,12 @@ type NodeDescription struct {
 	// The named volumes without a pin that a task has used or that have driver options: the option type, by name. At most 1000,
 	// the oldest ones. The control API does not return them. Written from feature level 7.
 	UnpinnedVolumes map[string]string `protobuf:"bytes,42,rep,name=unpinned_volumes,json=unpinnedVolumes,proto3" json:"unpinned_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The operator has given the daemon the value of hostname, so it applies even if services need the previous one. The managers do not store it.
+	HostnameChosen bool `protobuf:"varint,46,opt,name=hostname_chosen,json=hostnameChosen,proto3" json:"hostname_chosen,omitempty"`
+	// Absent: hostname is the name that the agent has reported. Only the leader sets it.
+	Rename        *HostRename `protobuf:"bytes,47,opt,name=rename,proto3" json:"rename,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -5044,6 +5048,74 @@ func (x *NodeDescription) GetUnpinnedVolumes() map[string]string {
 	return nil
 }
 
+func (x *NodeDescription) GetHostnameChosen() bool {
+	if x != nil {
+		return x.HostnameChosen
+	}
+	return false
+}
+
+func (x *NodeDescription) GetRename() *HostRename {
+	if x != nil {
+		return x.Rename
+	}
+	return nil
+}
+
+// HostRename is a new name of a host that its node has not taken, because services need the previous name.
+type HostRename struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Hostname string                 `protobuf:"bytes,1,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// Names of these services in order. At most 20.
+	Services      []string `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostRename) Reset() {
+	*x = HostRename{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostRename) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostRename) ProtoMessage() {}
+
+func (x *HostRename) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostRename.ProtoReflect.Descriptor instead.
+func (*HostRename) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *HostRename) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
+}
+
+func (x *HostRename) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
 // UnlockKeySave tells whether a daemon has saved the unlock key where its unlock command finds the key.
 type UnlockKeySave struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5057,7 +5129,7 @@ type UnlockKeySave struct {
 
 func (x *UnlockKeySave) Reset() {
 	*x = UnlockKeySave{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5141,7 @@ func (x *UnlockKeySave) String() string {
 func (*UnlockKeySave) ProtoMessage() {}
 
 func (x *UnlockKeySave) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5154,7 @@ func (x *UnlockKeySave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockKeySave.ProtoReflect.Descriptor instead.
 func (*UnlockKeySave) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UnlockKeySave) GetNumber() uint64 {
@@ -5116,7 +5188,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5128,7 +5200,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5141,7 +5213,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -5183,7 +5255,7 @@ type DockerSocket struct {
 
 func (x *DockerSocket) Reset() {
 	*x = DockerSocket{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5267,7 @@ func (x *DockerSocket) String() string {
 func (*DockerSocket) ProtoMessage() {}
 
 func (x *DockerSocket) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5280,7 @@ func (x *DockerSocket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DockerSocket.ProtoReflect.Descriptor instead.
 func (*DockerSocket) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DockerSocket) GetPath() string {
@@ -5239,7 +5311,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5251,7 +5323,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5264,7 +5336,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -5345,7 +5417,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5429,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5442,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -5535,14 +5607,16 @@ type DataPathFault struct {
 	// The list has a limited length, and is ordered by node number.
 	LostPeers []*DataPathFault_Peer `protobuf:"bytes,5,rep,name=lost_peers,json=lostPeers,proto3" json:"lost_peers,omitempty"`
 	// The largest data_path_mtu with which the node reaches the nodes whose path loses only large packets. 0: it has reported no such node.
-	PassingMtu    uint32 `protobuf:"varint,6,opt,name=passing_mtu,json=passingMtu,proto3" json:"passing_mtu,omitempty"`
+	PassingMtu uint32 `protobuf:"varint,6,opt,name=passing_mtu,json=passingMtu,proto3" json:"passing_mtu,omitempty"`
+	// Name of another connected node that has the same address on the data path. Empty: there is none.
+	SameAddressAs string `protobuf:"bytes,7,opt,name=same_address_as,json=sameAddressAs,proto3" json:"same_address_as,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DataPathFault) Reset() {
 	*x = DataPathFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5554,7 +5628,7 @@ func (x *DataPathFault) String() string {
 func (*DataPathFault) ProtoMessage() {}
 
 func (x *DataPathFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5567,7 +5641,7 @@ func (x *DataPathFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault.ProtoReflect.Descriptor instead.
 func (*DataPathFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DataPathFault) GetUnreachable() bool {
@@ -5612,6 +5686,13 @@ func (x *DataPathFault) GetPassingMtu() uint32 {
 	return 0
 }
 
+func (x *DataPathFault) GetSameAddressAs() string {
+	if x != nil {
+		return x.SameAddressAs
+	}
+	return ""
+}
+
 // UnresponsiveTask is a task that its agent cannot observe, start or stop now.
 type UnresponsiveTask struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5629,7 +5710,7 @@ type UnresponsiveTask struct {
 
 func (x *UnresponsiveTask) Reset() {
 	*x = UnresponsiveTask{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5641,7 +5722,7 @@ func (x *UnresponsiveTask) String() string {
 func (*UnresponsiveTask) ProtoMessage() {}
 
 func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5654,7 +5735,7 @@ func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
 func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UnresponsiveTask) GetTask() []byte {
@@ -5708,7 +5789,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5720,7 +5801,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5733,7 +5814,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -5772,7 +5853,7 @@ type LogDiskFault struct {
 
 func (x *LogDiskFault) Reset() {
 	*x = LogDiskFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5784,7 +5865,7 @@ func (x *LogDiskFault) String() string {
 func (*LogDiskFault) ProtoMessage() {}
 
 func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5797,7 +5878,7 @@ func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogDiskFault.ProtoReflect.Descriptor instead.
 func (*LogDiskFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LogDiskFault) GetCause() LogDiskFault_Cause {
@@ -5847,7 +5928,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +5940,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5953,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -5971,7 +6052,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5983,7 +6064,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5996,7 +6077,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -6077,7 +6158,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6089,7 +6170,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6102,7 +6183,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Claim) GetKind() string {
@@ -6166,7 +6247,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6178,7 +6259,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6191,7 +6272,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -6292,7 +6373,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6385,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6398,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FileSpec) GetName() string {
@@ -6363,7 +6444,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6456,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6388,7 +6469,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -6457,7 +6538,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6469,7 +6550,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6482,7 +6563,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -6544,7 +6625,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +6637,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +6650,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -6640,7 +6721,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +6733,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6665,7 +6746,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -6755,7 +6836,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6767,7 +6848,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6780,7 +6861,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -6981,7 +7062,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7074,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7087,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -7049,7 +7130,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7061,7 +7142,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7074,7 +7155,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -7151,7 +7232,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7244,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7257,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -7351,7 +7432,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7363,7 +7444,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7376,7 +7457,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -7417,7 +7498,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7429,7 +7510,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7442,7 +7523,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -7461,7 +7542,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7473,7 +7554,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7486,7 +7567,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -7513,7 +7594,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7525,7 +7606,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7538,7 +7619,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -7619,7 +7700,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7631,7 +7712,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7644,7 +7725,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -7700,7 +7781,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7712,7 +7793,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7725,7 +7806,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -7795,7 +7876,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7807,7 +7888,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7820,7 +7901,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -7899,7 +7980,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7911,7 +7992,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7924,7 +8005,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -8023,7 +8104,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8116,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8129,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -8081,7 +8162,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8093,7 +8174,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8106,7 +8187,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -8163,7 +8244,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8175,7 +8256,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8188,7 +8269,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -8271,7 +8352,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8283,7 +8364,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8296,7 +8377,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -8512,7 +8593,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8524,7 +8605,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8537,7 +8618,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -8572,7 +8653,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +8665,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +8678,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Ulimit) GetName() string {
@@ -8665,7 +8746,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8677,7 +8758,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8690,7 +8771,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Mount) GetType() MountType {
@@ -8827,7 +8908,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8839,7 +8920,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8852,7 +8933,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
@@ -8928,7 +9009,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8940,7 +9021,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8953,7 +9034,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Task) GetId() []byte {
@@ -9128,7 +9209,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9140,7 +9221,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9153,7 +9234,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -9241,7 +9322,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[67]
+	mi := &file_skep_model_v1_model_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9253,7 +9334,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[67]
+	mi := &file_skep_model_v1_model_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9266,7 +9347,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{67}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -9367,7 +9448,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[68]
+	mi := &file_skep_model_v1_model_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9379,7 +9460,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[68]
+	mi := &file_skep_model_v1_model_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9392,7 +9473,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{68}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -9450,7 +9531,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[69]
+	mi := &file_skep_model_v1_model_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9462,7 +9543,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[69]
+	mi := &file_skep_model_v1_model_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9475,7 +9556,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{69}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Grant) GetTeam() string {
@@ -9539,7 +9620,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[70]
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9551,7 +9632,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[70]
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9564,7 +9645,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{70}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -9720,7 +9801,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	mi := &file_skep_model_v1_model_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9732,7 +9813,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	mi := &file_skep_model_v1_model_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9745,7 +9826,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{71}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -9808,7 +9889,7 @@ type DataPathFault_Peer struct {
 
 func (x *DataPathFault_Peer) Reset() {
 	*x = DataPathFault_Peer{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[78]
+	mi := &file_skep_model_v1_model_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9820,7 +9901,7 @@ func (x *DataPathFault_Peer) String() string {
 func (*DataPathFault_Peer) ProtoMessage() {}
 
 func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[78]
+	mi := &file_skep_model_v1_model_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9833,7 +9914,7 @@ func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault_Peer.ProtoReflect.Descriptor instead.
 func (*DataPathFault_Peer) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *DataPathFault_Peer) GetNode() []byte {
@@ -10151,7 +10232,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x0e\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x0f\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -10191,7 +10272,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06images\x18' \x01(\v2\x1d.skep.model.v1.ImageInventoryR\x06images\x12D\n" +
 	"\x0funlock_key_save\x18) \x01(\v2\x1c.skep.model.v1.UnlockKeySaveR\runlockKeySave\x12N\n" +
 	"\x12volume_generations\x18- \x03(\v2\x1f.skep.model.v1.VolumeGenerationR\x11volumeGenerations\x12^\n" +
-	"\x10unpinned_volumes\x18* \x03(\v23.skep.model.v1.NodeDescription.UnpinnedVolumesEntryR\x0funpinnedVolumes\x1a?\n" +
+	"\x10unpinned_volumes\x18* \x03(\v23.skep.model.v1.NodeDescription.UnpinnedVolumesEntryR\x0funpinnedVolumes\x12'\n" +
+	"\x0fhostname_chosen\x18. \x01(\bR\x0ehostnameChosen\x12Q\n" +
+	"\x06rename\x18/ \x01(\v2\x19.skep.model.v1.HostRenameB\x1e\xa8\xbb\x18\a\xba\xbb\x18\x16the new name of a hostR\x06rename\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -10200,7 +10283,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
 	"\x14UnpinnedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"=\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"D\n" +
+	"\n" +
+	"HostRename\x12\x1a\n" +
+	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x1a\n" +
+	"\bservices\x18\x02 \x03(\tR\bservices\"=\n" +
 	"\rUnlockKeySave\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\"o\n" +
@@ -10249,7 +10336,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fdata_path_fault\x18\x17 \x01(\v2\x1c.skep.model.v1.DataPathFaultR\rdataPathFault\x12A\n" +
 	"\x0elog_disk_fault\x18\x18 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\x12C\n" +
 	"\x0emisplaced_data\x18\x19 \x03(\v2\x1c.skep.model.v1.MisplacedDataR\rmisplacedData\x12@\n" +
-	"\rlast_deletion\x18\x1a \x01(\v2\x1b.skep.model.v1.DeletionMarkR\flastDeletion\"\xb9\x02\n" +
+	"\rlast_deletion\x18\x1a \x01(\v2\x1b.skep.model.v1.DeletionMarkR\flastDeletion\"\x89\x03\n" +
 	"\rDataPathFault\x12 \n" +
 	"\vunreachable\x18\x01 \x01(\bR\vunreachable\x12\x14\n" +
 	"\x05stuck\x18\x02 \x01(\bR\x05stuck\x12\x14\n" +
@@ -10258,7 +10345,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"lost_peers\x18\x05 \x03(\v2!.skep.model.v1.DataPathFault.PeerR\tlostPeers\x12J\n" +
 	"\vpassing_mtu\x18\x06 \x01(\rB)\xa8\xbb\x18\a\xba\xbb\x18!the size of the packets that passR\n" +
-	"passingMtu\x1a6\n" +
+	"passingMtu\x12N\n" +
+	"\x0fsame_address_as\x18\a \x01(\tB&\xa8\xbb\x18\a\xba\xbb\x18\x1ethe node with the same addressR\rsameAddressAs\x1a6\n" +
 	"\x04Peer\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\"\x9c\x02\n" +
@@ -10877,7 +10965,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -10938,101 +11026,102 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*RenewalWait)(nil),          // 56: skep.model.v1.RenewalWait
 	(*NodeSpec)(nil),             // 57: skep.model.v1.NodeSpec
 	(*NodeDescription)(nil),      // 58: skep.model.v1.NodeDescription
-	(*UnlockKeySave)(nil),        // 59: skep.model.v1.UnlockKeySave
-	(*HostProblem)(nil),          // 60: skep.model.v1.HostProblem
-	(*DockerSocket)(nil),         // 61: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 62: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 63: skep.model.v1.NodeStatus
-	(*DataPathFault)(nil),        // 64: skep.model.v1.DataPathFault
-	(*UnresponsiveTask)(nil),     // 65: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 66: skep.model.v1.NodeCondition
-	(*LogDiskFault)(nil),         // 67: skep.model.v1.LogDiskFault
-	(*Certificate)(nil),          // 68: skep.model.v1.Certificate
-	(*Member)(nil),               // 69: skep.model.v1.Member
-	(*Claim)(nil),                // 70: skep.model.v1.Claim
-	(*File)(nil),                 // 71: skep.model.v1.File
-	(*FileSpec)(nil),             // 72: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 73: skep.model.v1.FileReference
-	(*Network)(nil),              // 74: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 75: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 76: skep.model.v1.Attachment
-	(*Service)(nil),              // 77: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 78: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 79: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 80: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 81: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 82: skep.model.v1.Replicated
-	(*Global)(nil),               // 83: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 84: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 85: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 86: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 87: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 88: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 89: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 90: skep.model.v1.Limits
-	(*Placement)(nil),            // 91: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 92: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 93: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 94: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 95: skep.model.v1.Mount
-	(*VolumeSnapshot)(nil),       // 96: skep.model.v1.VolumeSnapshot
-	(*Task)(nil),                 // 97: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 98: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 99: skep.model.v1.User
-	(*Login)(nil),                // 100: skep.model.v1.Login
-	(*Grant)(nil),                // 101: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 102: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 103: skep.model.v1.TokenUse
-	nil,                          // 104: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 105: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 106: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 107: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 108: skep.model.v1.NodeDescription.UnpinnedVolumesEntry
-	nil,                          // 109: skep.model.v1.Resources.GenericEntry
-	(*DataPathFault_Peer)(nil),   // 110: skep.model.v1.DataPathFault.Peer
-	nil,                          // 111: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 112: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 113: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 114: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 115: skep.model.v1.Service.DefaultPinsEntry
-	nil,                          // 116: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 117: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 118: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 119: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 120: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 121: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 122: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 123: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 124: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 125: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 126: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 127: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 128: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 129: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 130: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 131: skep.model.v1.ClusterVolumeReport
-	(*ImageInventory)(nil),       // 132: skep.model.v1.ImageInventory
-	(*VolumeGeneration)(nil),     // 133: skep.model.v1.VolumeGeneration
-	(*MisplacedData)(nil),        // 134: skep.model.v1.MisplacedData
-	(*DeletionMark)(nil),         // 135: skep.model.v1.DeletionMark
-	(*FileRotation)(nil),         // 136: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 137: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 138: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 139: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 140: skep.model.v1.OneOff
-	(*DeployedJob)(nil),          // 141: skep.model.v1.DeployedJob
-	(*ReplicatedJob)(nil),        // 142: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 143: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 144: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 145: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 146: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 147: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 148: skep.model.v1.Device
-	(BindRecursion)(0),           // 149: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 150: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 151: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 152: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 153: skep.model.v1.Readiness
+	(*HostRename)(nil),           // 59: skep.model.v1.HostRename
+	(*UnlockKeySave)(nil),        // 60: skep.model.v1.UnlockKeySave
+	(*HostProblem)(nil),          // 61: skep.model.v1.HostProblem
+	(*DockerSocket)(nil),         // 62: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 63: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 64: skep.model.v1.NodeStatus
+	(*DataPathFault)(nil),        // 65: skep.model.v1.DataPathFault
+	(*UnresponsiveTask)(nil),     // 66: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 67: skep.model.v1.NodeCondition
+	(*LogDiskFault)(nil),         // 68: skep.model.v1.LogDiskFault
+	(*Certificate)(nil),          // 69: skep.model.v1.Certificate
+	(*Member)(nil),               // 70: skep.model.v1.Member
+	(*Claim)(nil),                // 71: skep.model.v1.Claim
+	(*File)(nil),                 // 72: skep.model.v1.File
+	(*FileSpec)(nil),             // 73: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 74: skep.model.v1.FileReference
+	(*Network)(nil),              // 75: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 76: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 77: skep.model.v1.Attachment
+	(*Service)(nil),              // 78: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 79: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 80: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 81: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 82: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 83: skep.model.v1.Replicated
+	(*Global)(nil),               // 84: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 85: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 86: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 87: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 88: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 89: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 90: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 91: skep.model.v1.Limits
+	(*Placement)(nil),            // 92: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 93: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 94: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 95: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 96: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 97: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 98: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 99: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 100: skep.model.v1.User
+	(*Login)(nil),                // 101: skep.model.v1.Login
+	(*Grant)(nil),                // 102: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 103: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 104: skep.model.v1.TokenUse
+	nil,                          // 105: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 106: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 107: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 108: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 109: skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	nil,                          // 110: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 111: skep.model.v1.DataPathFault.Peer
+	nil,                          // 112: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 113: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 114: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 115: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 116: skep.model.v1.Service.DefaultPinsEntry
+	nil,                          // 117: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 118: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 119: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 120: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 121: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 122: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 123: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 124: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 125: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 126: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 127: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 128: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 129: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 130: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 131: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 132: skep.model.v1.ClusterVolumeReport
+	(*ImageInventory)(nil),       // 133: skep.model.v1.ImageInventory
+	(*VolumeGeneration)(nil),     // 134: skep.model.v1.VolumeGeneration
+	(*MisplacedData)(nil),        // 135: skep.model.v1.MisplacedData
+	(*DeletionMark)(nil),         // 136: skep.model.v1.DeletionMark
+	(*FileRotation)(nil),         // 137: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 138: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 139: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 140: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 141: skep.model.v1.OneOff
+	(*DeployedJob)(nil),          // 142: skep.model.v1.DeployedJob
+	(*ReplicatedJob)(nil),        // 143: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 144: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 145: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 146: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 147: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 148: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 149: skep.model.v1.Device
+	(BindRecursion)(0),           // 150: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 151: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 152: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 153: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 154: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -11042,11 +11131,11 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	40,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	38,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	123, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	124, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	124, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	125, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	126, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	125, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	126, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	127, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
 	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
@@ -11054,13 +11143,13 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	36,  // 16: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
 	51,  // 17: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
 	37,  // 18: skep.model.v1.CondemnationEnd.exposed_cas:type_name -> skep.model.v1.ExposedCA
-	104, // 19: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	105, // 19: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	42,  // 20: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 21: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	127, // 22: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	128, // 23: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	128, // 22: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	129, // 23: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 24: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	129, // 25: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	130, // 25: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 26: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 27: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	47,  // 28: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -11081,136 +11170,137 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	0,   // 43: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 44: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
 	58,  // 45: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	63,  // 46: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	68,  // 47: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	68,  // 48: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	64,  // 46: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	69,  // 47: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	69,  // 48: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
 	56,  // 49: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	53,  // 50: skep.model.v1.Node.secrets:type_name -> skep.model.v1.NodeSecrets
 	55,  // 51: skep.model.v1.NodeExposure.secrets:type_name -> skep.model.v1.ExposedSecret
 	28,  // 52: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	105, // 53: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	106, // 53: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 54: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 55: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	62,  // 56: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	106, // 57: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	107, // 58: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	61,  // 59: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	130, // 60: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	131, // 61: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
-	60,  // 62: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
-	132, // 63: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
-	59,  // 64: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
-	133, // 65: skep.model.v1.NodeDescription.volume_generations:type_name -> skep.model.v1.VolumeGeneration
-	108, // 66: skep.model.v1.NodeDescription.unpinned_volumes:type_name -> skep.model.v1.NodeDescription.UnpinnedVolumesEntry
-	25,  // 67: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	109, // 68: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 69: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 70: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	66,  // 71: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	65,  // 72: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	64,  // 73: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	67,  // 74: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	134, // 75: skep.model.v1.NodeStatus.misplaced_data:type_name -> skep.model.v1.MisplacedData
-	135, // 76: skep.model.v1.NodeStatus.last_deletion:type_name -> skep.model.v1.DeletionMark
-	110, // 77: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 78: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 79: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 80: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 81: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 82: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 83: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 84: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 85: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	72,  // 86: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	136, // 87: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	111, // 88: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 89: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	75,  // 90: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	112, // 91: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	113, // 92: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 93: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	80,  // 94: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	86,  // 95: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	79,  // 96: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	76,  // 97: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	137, // 98: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	138, // 99: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	114, // 100: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	139, // 101: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	78,  // 102: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	140, // 103: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	115, // 104: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
-	141, // 105: skep.model.v1.Service.deployed_job:type_name -> skep.model.v1.DeployedJob
-	116, // 106: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	82,  // 107: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	83,  // 108: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	142, // 109: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	143, // 110: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	84,  // 111: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	84,  // 112: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	85,  // 113: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 114: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	81,  // 115: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	144, // 116: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 117: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 118: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 119: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 120: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 121: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 122: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 123: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	88,  // 124: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	92,  // 125: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	62,  // 126: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	90,  // 127: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	91,  // 128: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	89,  // 129: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	81,  // 130: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	73,  // 131: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	73,  // 132: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	145, // 133: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	146, // 134: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	117, // 135: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	95,  // 136: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	118, // 137: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	94,  // 138: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	93,  // 139: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	147, // 140: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	148, // 141: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 142: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 143: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	119, // 144: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	120, // 145: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	149, // 146: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	96,  // 147: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 148: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 149: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	98,  // 150: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	76,  // 151: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	150, // 152: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	151, // 153: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 154: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	152, // 155: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	153, // 156: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 157: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 158: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	68,  // 159: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	68,  // 160: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	101, // 161: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	100, // 162: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	121, // 163: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 164: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 165: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 166: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	122, // 167: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	103, // 168: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 169: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 170: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	171, // [171:171] is the sub-list for method output_type
-	171, // [171:171] is the sub-list for method input_type
-	171, // [171:171] is the sub-list for extension type_name
-	171, // [171:171] is the sub-list for extension extendee
-	0,   // [0:171] is the sub-list for field type_name
+	63,  // 56: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	107, // 57: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	108, // 58: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	62,  // 59: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	131, // 60: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	132, // 61: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	61,  // 62: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
+	133, // 63: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
+	60,  // 64: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
+	134, // 65: skep.model.v1.NodeDescription.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	109, // 66: skep.model.v1.NodeDescription.unpinned_volumes:type_name -> skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	59,  // 67: skep.model.v1.NodeDescription.rename:type_name -> skep.model.v1.HostRename
+	25,  // 68: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	110, // 69: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 70: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 71: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	67,  // 72: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	66,  // 73: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	65,  // 74: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	68,  // 75: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	135, // 76: skep.model.v1.NodeStatus.misplaced_data:type_name -> skep.model.v1.MisplacedData
+	136, // 77: skep.model.v1.NodeStatus.last_deletion:type_name -> skep.model.v1.DeletionMark
+	111, // 78: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 79: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 80: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 81: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 82: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 83: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 84: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 85: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 86: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	73,  // 87: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	137, // 88: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	112, // 89: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 90: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	76,  // 91: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	113, // 92: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	114, // 93: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 94: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	81,  // 95: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	87,  // 96: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	80,  // 97: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	77,  // 98: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	138, // 99: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	139, // 100: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	115, // 101: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	140, // 102: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	79,  // 103: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	141, // 104: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	116, // 105: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
+	142, // 106: skep.model.v1.Service.deployed_job:type_name -> skep.model.v1.DeployedJob
+	117, // 107: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	83,  // 108: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	84,  // 109: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	143, // 110: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	144, // 111: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	85,  // 112: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	85,  // 113: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	86,  // 114: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 115: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	82,  // 116: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	145, // 117: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 118: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 119: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 120: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 121: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 122: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 123: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 124: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	89,  // 125: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	93,  // 126: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	63,  // 127: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	91,  // 128: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	92,  // 129: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	90,  // 130: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	82,  // 131: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	74,  // 132: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	74,  // 133: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	146, // 134: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	147, // 135: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	118, // 136: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	96,  // 137: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	119, // 138: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	95,  // 139: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	94,  // 140: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	148, // 141: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	149, // 142: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 143: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 144: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	120, // 145: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	121, // 146: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	150, // 147: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	97,  // 148: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 149: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 150: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	99,  // 151: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	77,  // 152: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	151, // 153: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	152, // 154: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 155: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	153, // 156: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	154, // 157: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 158: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 159: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	69,  // 160: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	69,  // 161: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	102, // 162: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	101, // 163: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	122, // 164: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 165: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 166: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 167: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	123, // 168: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	104, // 169: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 170: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 171: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	172, // [172:172] is the sub-list for method output_type
+	172, // [172:172] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -11237,23 +11327,23 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_volume_generation_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[9].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[41].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[48].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[42].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[49].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[66].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[68].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[59].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[67].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   91,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
