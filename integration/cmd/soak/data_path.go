@@ -15,12 +15,15 @@ const dataPathPort, sparePort = 51820, 41820
 // dataPathTrials returns the faults during which a host sends heartbeats, but its containers do not reach those of other hosts.
 func dataPathTrials() []trial {
 	staged := []webTarget{loneService, dataService, exclusiveService}
-	const firewall = "; a firewall may block its UDP port"
-	portTaken := fmt.Sprint(": another program uses UDP port ", sparePort)
+	const firewall = "other nodes cannot reach it on the data path; a firewall may block its UDP port"
+	const narrow = "the data path to other nodes loses large packets.*ctl swarm update --data-path-mtu"
+	portTaken := fmt.Sprint("other nodes cannot reach it on the data path: another program uses UDP port ", sparePort)
 	return []trial{
 		{name: "data path: one receives nothing", victims: anyMember, staged: staged, inject: blockDataPath("input"), expect: unreachable(firewall)},
 		{name: "data path: one sends nothing", victims: anyMember, staged: staged, inject: blockDataPath("output"), expect: unreachable(firewall)},
 		{name: "data path: port taken", victims: anyMember, staged: staged, inject: takePort, expect: unreachable(portTaken)},
+		{name: "data path: large packets lost", victims: anyMember, staged: staged, inject: loseLargePackets("on"), expect: unreachable(narrow)},
+		{name: "data path: large packets lost without encryption", victims: anyMember, staged: staged, inject: loseLargePackets("off"), expect: unreachable(narrow)},
 		{name: "data path: one does not hear another", victims: anyTwo, staged: staged[:1], inject: blockDataPath("input"), expect: brokenPair, inContact: true},
 		{name: "data path: one does not reach another", victims: anyTwo, staged: staged[:1], inject: blockDataPath("output"), expect: brokenPair, inContact: true},
 	}
@@ -28,11 +31,11 @@ func dataPathTrials() []trial {
 
 // unreachable expects that the tasks which need other nodes leave the host, unless they have data or are exclusive. The host cannot
 // forward requests to them until the repair.
-func unreachable(detail string) func([]*cluster.Member) expectation {
+func unreachable(cause string) func([]*cluster.Member) expectation {
 	return func(victims []*cluster.Member) expectation {
 		host := victims[0].Name()
 		return expectation{
-			Cause:    host + ": other nodes cannot reach it on the data path" + detail,
+			Cause:    host + ": " + cause,
 			Alert:    "SkepNodeFaultCritical code=unreachable node=" + host,
 			Recovers: []string{webService, loneService.name}, NotThrough: host,
 			Stays: slices.Concat(servicesWithoutNetwork(), []string{dataService.name, exclusiveService.name}),
@@ -69,6 +72,23 @@ func dropPackets(ctx context.Context, hosts []*cluster.Member, hook, match strin
 	}
 	match = fmt.Sprintf("udp dport %d %s", dataPathPort, match)
 	return repair, each(hosts, func(m *cluster.Member) error { return m.DropPackets(ctx, hook, match) })
+}
+
+// loseLargePackets sets the encryption of the data path, and makes the first victim drop the large packets that it receives.
+func loseLargePackets(encryption string) injector {
+	return func(n *nemesis, ctx context.Context, victims []*cluster.Member) (func(context.Context) error, error) {
+		// With offloads, the rule would see bundles of small packets as large ones.
+		configure := func(ctx context.Context, encryption, offloads string) error {
+			return errors.Join(n.ctl(ctx, "swarm update --data-path-encryption "+encryption), each(n.Members, func(m *cluster.Member) error {
+				_, err := m.Run(ctx, fmt.Sprintf("ethtool -K eth0 tso %s gso %[1]s tx-udp-segmentation %[1]s", offloads))
+				return err
+			}))
+		}
+		repair := func(ctx context.Context) error {
+			return errors.Join(victims[0].AdmitPackets(ctx), configure(ctx, "on", "on"))
+		}
+		return repair, errors.Join(configure(ctx, encryption, "off"), victims[0].DropPackets(ctx, "input", "iifname eth0 meta l4proto udp meta length gt 1300"))
+	}
 }
 
 // takePort moves the data path to a port that another program uses on one host.

@@ -12,8 +12,9 @@ import (
 const (
 	// WebPort is the port of the web server in its containers. CreateWeb publishes the same port on all nodes.
 	WebPort = 8080
-	// webPage is a file in /etc that the web server returns.
-	webPage = "/group"
+	// webPage is the file in webRoot that the web server returns. It needs several packets of the full size.
+	webRoot, webPage = "/dev/shm", "/page"
+	writeWebPage     = "head -c 8000 /dev/zero >" + webRoot + webPage
 	// requestLimit is the time after which a request has failed.
 	requestLimit = 3 * time.Second
 )
@@ -25,7 +26,7 @@ func (f *Fleet) CreateWeb(ctx context.Context, name, flags string) error {
 		return err
 	}
 	return f.create(ctx, name, fmt.Sprintf("--network %s --publish %d:%[2]d %s", name, WebPort, flags),
-		fmt.Sprintf("sh -c 'httpd -p 0.0.0.0:%d -h /etc && exec %s'", WebPort, program))
+		fmt.Sprintf("sh -c '%s && httpd -p 0.0.0.0:%d -h %s && exec %s'", writeWebPage, WebPort, webRoot, program))
 }
 
 // ListenOnLoopback is the flag of "ctl service update" after which the web server of CreateLoggingWeb listens only on loopback.
@@ -38,7 +39,8 @@ const logLineBytes = 1000
 // The server has an HTTP health check, and logs each request before it answers. So it stops answering if its output blocks.
 func (f *Fleet) CreateLoggingWeb(ctx context.Context, name, network string, port uint16, flags string) error {
 	return f.create(ctx, name, fmt.Sprintf("--detach --network %s --publish %d:%d --health-http %[3]d%s %s", network, port, WebPort, webPage, flags),
-		fmt.Sprintf(`sh -c 'httpd -f -vv -p ${LISTEN:-0.0.0.0}:%d -h /etc 2>&1 | awk "{ printf \"%%-%ds\n\", \$0; fflush() }" & exec %s'`, WebPort, logLineBytes, program))
+		fmt.Sprintf(`sh -c '%s; httpd -f -vv -p ${LISTEN:-0.0.0.0}:%d -h %s 2>&1 | awk "{ printf \"%%-%ds\n\", \$0; fflush() }" & exec %s'`,
+			writeWebPage, WebPort, webRoot, logLineBytes, program))
 }
 
 // WebHealthCheck returns the flags of CreateWeb for a health check that asks the web server.
