@@ -81,7 +81,7 @@ func dataPathDetails(fault *modelv1.DataPathFault, text, repair, effect string) 
 	d := Details{Text: text, Command: "ctl network check", OnHost: true}
 	switch mtu := fault.GetPassingMtu(); {
 	case fault.GetSameAddressAs() != "":
-		repair = `on the host whose address is wrong, run "ctl swarm leave" and join again with its own --advertise-addr`
+		repair = `on the host whose address is wrong, run "ctl swarm leave"; then remove its node with "ctl node rm", and join again with the right --advertise-addr`
 		d.Command, d.OnHost = "ip -brief address", true
 	case mtu >= networkspec.MinDataPathMTU:
 		repair = "large answers hang; a VPN or a tunnel between the hosts may have a smaller MTU than their links"

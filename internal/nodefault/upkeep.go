@@ -50,8 +50,9 @@ var upkeepRows = []*Row{
 				Text: fmt.Sprintf("its host was renamed from %s to %s; the node keeps the previous name for %s",
 					d.GetHostname(), d.GetRename().GetHostname(), strings.Join(d.GetRename().GetServices(), ", ")),
 				Evidence: []string{
-					"these services have the name in a constraint, or a placeholder for it that can decide which data they find",
-					"the node takes the new name when no service needs the previous one; a constraint on node.id or on a label works with both names",
+					"the node takes the new name when no service needs the previous one",
+					"replace a constraint on node.hostname by one on node.id or a label, which works with both names",
+					"a service with the placeholder .Node.Hostname can miss its data under another name: give the host its previous name, or move the data first",
 					"to choose one of the names now, start the daemon with --hostname NAME",
 				},
 				Command: "ctl node ps " + in.Ref,

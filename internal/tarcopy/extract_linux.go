@@ -16,7 +16,7 @@ import (
 )
 
 // Extract writes an archive to a path. source describes the archive of [Tree.Archive] and decides
-// the names; another archive is refused. Without it, the archive goes into the directory to as it is. owner isPrecious the owners and
+// the names; another archive is refused. Without it, the archive goes into the directory to as it is. owner keeps the owners and
 // all bits of the modes; otherwise new files belong to this process, or to the root of IDs. Attributes of directories that
 // exist do not change.
 func (t *Tree) Extract(from io.Reader, to string, source *Source, owner bool) error {
@@ -171,8 +171,8 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 	if err := unix.Fstatat(dir, name, &old, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	isPrecious, temporary := isKind(&old, unix.S_IFREG) && !e.scratch, temporaryName()
-	if !isPrecious {
+	protectsOld, temporary := isKind(&old, unix.S_IFREG) && !e.scratch, temporaryName()
+	if !protectsOld {
 		f, err = create(dir, temporary)
 	} else if f, err = createSuccessor(dir, name, temporary, &old); err != nil {
 		return e.overwrite(dir, name, h, content)
@@ -180,7 +180,7 @@ func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Re
 	if err != nil {
 		return err
 	}
-	if err = e.complete(f, h, content); err == nil && isPrecious {
+	if err = e.complete(f, h, content); err == nil && protectsOld {
 		err = f.Sync() // otherwise a power failure could leave neither of the two files
 	}
 	if err = errors.Join(err, f.Close()); err == nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -67,16 +68,14 @@ type rename struct {
 
 // affectedServices returns the sorted names of the services that need the previous name.
 func (r rename) affectedServices() (names []string) {
-	hasTask := map[id.ID]bool{}
-	for t := range r.snap.TasksByNode(r.node) { // also one that has ended, for example in the reboot that has renamed the host
-		hasTask[t.Service] = true
-	}
+	node := schedule.NodeOf(r.snap.Node(r.node))
 	for svc := range r.snap.Services() {
 		service := id.Of(svc.GetId())
-		template := r.snap.Revision(service, svc.GetTarget()).GetTemplate()
-		constraints := slices.Concat(r.snap.TeamOfService(service).GetSpec().GetConstraints(), template.GetPlacement().GetConstraints())
-		affected := slices.ContainsFunc(constraints, r.breaks) || hasTask[service] && r.changesData(svc, template)
-		if affected && !svc.GetRemoving() {
+		target := r.snap.Revision(service, svc.GetTarget())
+		g, _ := schedule.GroupOf(service, target, r.snap.TeamOfService(service)) // without the constraints that this version cannot read
+		// The service may have data on the node although it has no task there, for example while it is scaled to 0.
+		mayMissData := g.ViolatedConstraint(&node) == "" && r.changesData(svc, target.GetTemplate())
+		if !svc.GetRemoving() && (mayMissData || slices.ContainsFunc(g.Constraints, r.breaks)) {
 			names = append(names, svc.GetSpec().GetName())
 		}
 	}
@@ -86,9 +85,8 @@ func (r rename) affectedServices() (names []string) {
 
 // breaks reports whether the rename makes a constraint miss the node that it names, or exclude the node. A constraint that asks
 // for the new name only waits for the rename.
-func (r rename) breaks(text string) bool {
-	c, err := constraint.Parse(text)
-	if err != nil || c.Attribute != constraint.Hostname || strings.EqualFold(r.from, r.to) {
+func (r rename) breaks(c constraint.Constraint) bool {
+	if c.Attribute != constraint.Hostname || strings.EqualFold(r.from, r.to) {
 		return false
 	}
 	return strings.EqualFold(c.Value, r.from) || c.Negated && strings.EqualFold(c.Value, r.to)

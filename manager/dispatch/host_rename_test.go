@@ -34,19 +34,21 @@ func TestANodeKeepsItsNameOnlyForServicesThatNeedIt(t *testing.T) {
 	running := func(hostname string, mounts ...*modelv1.Mount) *modelv1.TaskTemplate {
 		return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Hostname: hostname, Mounts: mounts}}
 	}
+	elsewhere := running("", &modelv1.Mount{Source: "d-" + name})
+	elsewhere.Placement = constrained("node.role==manager").GetPlacement()
 	for what, tt := range map[string]struct {
-		template       *modelv1.TaskTemplate
-		noTask, chosen bool
-		want           string
+		template *modelv1.TaskTemplate
+		chosen   bool
+		want     string
 	}{
-		"a constraint on the name":           {template: constrained("node.hostname==OLD"), noTask: true, want: "old"},
-		"a constraint against the name":      {template: constrained("node.hostname!=old"), noTask: true, want: "old"},
+		"a constraint on the name":           {template: constrained("node.hostname==OLD"), want: "old"},
+		"a constraint against the name":      {template: constrained("node.hostname!=old"), want: "old"},
 		"a constraint against the new name":  {template: constrained("node.hostname!=new"), want: "old"},
 		"a constraint on the new name":       {template: constrained("node.hostname==new"), want: "new"},
 		"a constraint on a label":            {template: constrained("node.labels.x==old"), want: "new"},
 		"a name that the operator chose":     {template: constrained("node.hostname==old"), chosen: true, want: "new"},
 		"a volume with the name":             {template: running("", &modelv1.Mount{Source: "d-" + name, ReadOnly: true}), want: "old"},
-		"such a volume on other nodes":       {template: running("", &modelv1.Mount{Source: "d-" + name}), noTask: true, want: "new"},
+		"such a volume on other nodes":       {template: elsewhere, want: "new"},
 		"a volume without the name":          {template: running("", &modelv1.Mount{Source: "d"}), want: "new"},
 		"a host name beside data":            {template: running(name, &modelv1.Mount{Source: "d"}), want: "old"},
 		"a host name beside read-only files": {template: running(name, &modelv1.Mount{Source: "/", ReadOnly: true}), want: "new"},
@@ -54,9 +56,6 @@ func TestANodeKeepsItsNameOnlyForServicesThatNeedIt(t *testing.T) {
 		r := newReplica(t)
 		r.service()
 		r.do(nodeObservationOp(nodeN(1), nil, &modelv1.NodeDescription{Hostname: "old"}))
-		if !tt.noTask {
-			r.task(10, 1)
-		}
 		r.retarget(tt.template)
 		want := &modelv1.NodeDescription{Hostname: tt.want}
 		if tt.want == "old" {

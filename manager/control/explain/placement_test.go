@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -115,5 +116,21 @@ func TestExplainNamesTheLabelOfACorrectedConstraint(t *testing.T) {
 		}
 		w.Settle(nil)
 		w.WantCommand("ctl node update --label-add disk=ssd NODE", "dev01 does not satisfy node.labels.disk==ssd")
+	})
+}
+
+func TestExplainLeadsFromAConstraintOnANewHostNameToTheRenameThatWaits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(),
+			Description: &modelv1.NodeDescription{
+				Hostname: "dev02", FeatureLevel: featurelevel.Seventh, Rename: &modelv1.HostRename{Hostname: "new", Services: []string{"db"}},
+			}}}})
+		w.OneWeb(func(req *controlv1.CreateServiceRequest) {
+			req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==new"}}
+		})
+		w.Settle(nil)
+		w.WantCommand("ctl explain dev02", "")
 	})
 }

@@ -438,7 +438,7 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 	case schedule.Drained, schedule.Paused:
 		return "ctl node update --availability active " + node
 	case schedule.ViolatedConstraint:
-		return cmp.Or(e.labelCommand(refusals), "ctl node inspect --pretty "+node)
+		return cmp.Or(e.labelCommand(refusals), e.renameCommand(refusals), "ctl node inspect --pretty "+node)
 	case schedule.NoDevice, schedule.OtherPlatform:
 		return "ctl node inspect --pretty " + node
 	case schedule.LacksMemory:
@@ -455,6 +455,16 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 		return "ctl service inspect --pretty " + service
 	}
 	return "ctl explain " + node
+}
+
+// renameCommand returns the command that explains a rename for which a constraint on the host name may wait, or "".
+func (e *explainer) renameCommand(refusals []reconcile.Refusal) string {
+	for _, r := range refusals {
+		if strings.Contains(r.Reason, "node.hostname") && nodefault.Has(e.snap.Node(r.Node), nodefault.HostRenamed) {
+			return "ctl explain " + e.nodeRef(r.Node)
+		}
+	}
+	return ""
 }
 
 // plainLabel matches labels that a shell passes on unchanged. A user chooses them, and an admin copies the command.
