@@ -41,6 +41,7 @@ func oldDescription() *modelv1.NodeDescription {
 		Images:         &modelv1.ImageInventory{Keys: []uint64{1}, Faults: []*modelv1.SpareImageFault{{Key: 2, Reason: "no room", NoRoom: true}}},
 		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
 		ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: slices.Repeat([]byte{8}, 16), Mounted: true}},
+		HostnameChosen: true, Rename: &modelv1.HostRename{Hostname: "w9", Services: []string{"web"}},
 	}
 }
 
@@ -85,6 +86,7 @@ func TestNoEmptyOrOldReportOfANodeStopsItsTasks(t *testing.T) {
 			want := proto.CloneOf(d)
 			want.DataAddressChosen = d.GetDataAddressChosen() && d.GetDataAddress() != "" // managers store it only with an address
 			want.Images, want.UnpinnedVolumes, want.VolumeGenerations = nil, nil, nil     // the control API does not return them
+			want.HostnameChosen, want.Rename = false, nil                                 // managers do not store them from a report
 			if got := m.nodes()[w.name].GetNode().GetDescription(); !proto.Equal(got, want) {
 				t.Fatalf("the managers have the description %v, want %v", got, want)
 			}
