@@ -279,7 +279,10 @@ func TestTheAgentReportsANewHostNameWithinAMinute(t *testing.T) {
 		}{{time.Second, "old"}, {describePeriod, "new"}} {
 			time.Sleep(step.after)
 			synctest.Wait()
-			if got := m.host.GetHostname(); got != step.want {
+			m.mu.Lock()
+			got := m.host.GetHostname()
+			m.mu.Unlock()
+			if got != step.want {
 				t.Errorf("the agent reports %q, want %q", got, step.want)
 			}
 		}
